@@ -25,4 +25,5 @@
 //	histories_test.go  derives from the steps which history each directory has
 //	chosen_test.go     runs the stored procedures
 //	drawn_test.go      runs drawn procedures and their references
+//	admission_test.go  limits how many of them run at once
 package procedures

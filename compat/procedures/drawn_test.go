@@ -126,6 +126,7 @@ func TestDrawnProcedures(t *testing.T) {
 	for name, p := range procedures {
 		t.Run(name, func(t *testing.T) {
 			harness.Parallel(t)
+			admit(t)
 			outcomes := compareAll(t, p)
 			mu.Lock()
 			defer mu.Unlock()

@@ -9,7 +9,6 @@ import (
 // A history is what a data directory goes back to, as far as the steps tell.
 type history struct {
 	cluster  string // the token and the list, from which etcd derives the cluster ID
-	origin   string // the founding or the snapshot
 	founders string // the machines that have begun it on their own
 	quorum   int    // the number of founders that it needs before it has any data
 }
@@ -56,11 +55,13 @@ func (s *site) apply(id string, next step) {
 	case "wipe":
 		s.directory[id] = nil
 	case "backup":
-		s.spare[id] = s.directory[id]
+		s.spare[id] = s.fork(id, next)
 	case "revert":
-		s.directory[id] = s.spare[id]
+		if s.directory[id] = s.spare[id]; s.spare[id] != nil {
+			s.spare[id].founders = union(s.spare[id].founders, id)
+		}
 	case "clone":
-		s.directory[id] = s.spare[next.argument]
+		s.directory[id] = s.directory[next.argument]
 	case "save":
 		s.snapshots++
 	case "restore":
@@ -94,16 +95,27 @@ func (s *site) begin(id, origin string, quorum int) *history {
 	cluster := s.settings[id].token + s.settings[id].list
 	h := s.begun[cluster+origin]
 	if h == nil || origin == "founding" && h.hasData() && strings.Contains(h.founders, id) {
-		h = &history{cluster: cluster, origin: origin, quorum: quorum}
+		h = &history{cluster: cluster, quorum: quorum}
 		s.begun[cluster+origin] = h
 	}
 	h.founders = union(h.founders, id)
 	return h
 }
 
+// fork returns the history that begins if a majority goes back to the copies that this step makes.
+func (s *site) fork(id string, backup step) *history {
+	if first := backup.machines[:1]; id != first {
+		return s.spare[first]
+	}
+	if s.directory[id] == nil {
+		return nil
+	}
+	return &history{cluster: s.directory[id].cluster, quorum: len(backup.machines)/2 + 1}
+}
+
 // mixesHistories reports whether the procedure leaves members running that have different histories with one cluster ID.
 // etcd cannot tell those apart, so it ends with one cluster only by overwriting or merging them. Promises 15 and 17 of
-// docs/guarantees.md forbid that.
+// docs/guarantees.md forbid that, and all promises assume that no member runs on an older copy.
 func mixesHistories(p procedure) bool {
 	s := follow(p)
 	for one := range strings.SplitSeq(s.started, "") {
@@ -129,7 +141,9 @@ func TestOnlyHistoriesWithOneClusterIDAreMixed(t *testing.T) {
 		"stop 123; wipe 1; start 1; start 23":                                      false,
 		"stop 1; wipe 1; state 1 existing; start 1":                                false,
 		"stop 123; force 1 on; start 123":                                          false,
-		"stop 1; backup 1; start 1; write 1; stop 1; revert 1; start 1":            false,
+		"stop 123; backup 123; start 123; stop 12; revert 12; start 12":            true,
+		"stop 123; backup 123; start 123; stop 123; revert 123; start 123":         false,
+		"stop 123; backup 123; start 123; stop 1; revert 1; start 1":               false,
 	} {
 		if got := mixesHistories(steps(t, "start 123; save 1;"+text)); got != want {
 			t.Errorf("%s: got %v", text, got)

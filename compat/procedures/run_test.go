@@ -56,7 +56,8 @@ type run struct {
 
 // logDir returns a directory for the logs of a test's runs, which is kept if the test fails.
 func logDir(t *testing.T) string {
-	dir := expect.ResultOf(os.MkdirTemp("", "procedure-"+filepath.Base(t.Name())+"-"))(t)
+	// The name is short, because the path of a member's local socket has a limit.
+	dir := expect.ResultOf(os.MkdirTemp("", fmt.Sprintf("procedure-%.14s-", filepath.Base(t.Name()))))(t)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log("the logs are in", dir)

@@ -811,7 +811,7 @@ pub(super) const PROOFS: &[Proof] = &[
                     "-count=1",
                     "-timeout=2h",
                     "-tags=soak",
-                    "-parallel=32",
+                    "-parallel=48",
                     "-run",
                     "^(TestChosenProcedures|TestDrawnProcedures)$",
                 ],
