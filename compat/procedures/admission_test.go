@@ -16,7 +16,7 @@ import (
 // beyond a few procedures, the next one begins only while few threads wait for a core.
 const (
 	proceduresPerCoreMin = 4
-	runnablePerCoreMax   = 12
+	runnablePerCoreMax   = 10
 	loadSamples          = 20
 	loadSampleInterval   = 50 * time.Millisecond
 )

@@ -21,7 +21,7 @@
 //	requests_test.go   the requests to a member
 //	end_test.go        observes the end of a run
 //	judge_test.go      compares two ends
-//	allowed_test.go    the procedures that may end worse than on etcd
+//	allowed_test.go    the kinds of procedure that may end worse than on etcd
 //	histories_test.go  derives from the steps which history each directory has
 //	chosen_test.go     runs the stored procedures
 //	drawn_test.go      runs drawn procedures and their references

@@ -55,9 +55,9 @@ func (d *drawing) used() (machines string) {
 // do appends a step, unless it has no machines to act on, or would change nothing.
 func (d *drawing) do(verb, machines string, argument ...string) {
 	next := step{verb, machines, strings.Join(argument, "")}
-	for id, old := range follow(d.procedure).settings {
-		if edited := *old; edited.edit(next) && edited == *old {
-			next.machines = without(next.machines, id)
+	for _, h := range follow(d.procedure).hosts {
+		if edited := h.settings; edited.edit(next) && edited == h.settings {
+			next.machines = without(next.machines, h.id)
 		}
 	}
 	isRepeated := len(d.procedure) > 0 && d.procedure[len(d.procedure)-1] == next && verb == "wait"

@@ -3,150 +3,162 @@ package procedures
 import (
 	"fmt"
 	"strings"
-	"testing"
 )
 
 // A history is what a data directory goes back to, as far as the steps tell.
 type history struct {
-	cluster  string // the token and the list, from which etcd derives the cluster ID
-	founders string // the machines that have begun it on their own
-	quorum   int    // the number of founders that it needs before it has any data
+	token, list string // etcd derives the cluster ID from these
+	founders    string // the machines that have begun it on their own
+	quorum      int    // the number of founders that it needs before it has any data
 }
 
 func (h *history) hasData() bool { return h != nil && len(h.founders) >= h.quorum }
 
+func (h *history) cluster() string { return h.token + "/" + h.list }
+
+// A host is what the steps tell about a machine.
+type host struct {
+	settings
+	id                string
+	isStarted         bool
+	directory, backup *history
+	ran               string // the cluster in which the machine has run under its present member ID
+	ranTested         bool   // it has done so with the tested program
+	isBehind          bool   // it has lost its latest directory under that ID, and may not have caught up
+	isRefilled        bool   // etcd has created its directory, under an ID that the tested program had run
+}
+
 // A site follows the directories through the steps of a procedure, without running anything.
 type site struct {
-	settings         map[string]*settings
-	directory, spare map[string]*history // of each machine, and of its backup
-	started          string
-	snapshots        int
-	begun            map[string]*history // the latest history of each cluster and origin
+	hosts     []*host
+	members   map[string]string   // of each cluster
+	begun     map[string]*history // the latest history of each cluster and origin
+	snapshots int
 }
 
 // follow returns the site at the end of a procedure.
 func follow(p procedure) *site {
-	s := &site{
-		settings: map[string]*settings{}, begun: map[string]*history{},
-		directory: map[string]*history{}, spare: map[string]*history{},
-	}
+	s := &site{members: map[string]string{}, begun: map[string]*history{}}
 	for id := range strings.SplitSeq(allMachines, "") {
-		s.settings[id] = new(defaultSettings)
+		s.hosts = append(s.hosts, &host{settings: defaultSettings, id: id})
 	}
 	for _, next := range p {
-		for id := range strings.SplitSeq(next.machines, "") {
-			if id != "" && !s.settings[id].edit(next) {
-				s.apply(id, next)
+		for _, h := range s.among(next.machines) {
+			if !h.edit(next) {
+				s.apply(h, next)
+			}
+		}
+		for _, h := range s.hosts {
+			if h.isStarted && h.isSupervised && h.directory == nil {
+				s.start(h)
 			}
 		}
 	}
 	return s
 }
 
-func (s *site) apply(id string, next step) {
+func (s *site) among(machines string) (hosts []*host) {
+	for _, h := range s.hosts {
+		if strings.Contains(machines, h.id) {
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
+}
+
+// running returns the started hosts among the machines that have a directory.
+func (s *site) running(machines string) (hosts []*host) {
+	for _, h := range s.among(machines) {
+		if h.isStarted && h.directory != nil {
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
+}
+
+func (s *site) apply(h *host, next step) {
 	switch next.verb {
 	case "start":
-		s.started = union(s.started, id)
-		if s.directory[id] == nil {
-			s.directory[id] = s.startEmpty(id)
-		}
+		s.start(h)
 	case "stop", "kill":
-		s.started = without(s.started, id)
+		h.isStarted = false
 	case "wipe":
-		s.directory[id] = nil
+		h.directory, h.isBehind, h.isRefilled = nil, true, false
 	case "backup":
-		s.spare[id] = s.fork(id, next)
+		// If a majority goes back to the copies of this step, it begins another history.
+		if first := s.among(next.machines)[0]; h != first {
+			h.backup = first.backup
+		} else if h.backup = nil; h.directory != nil {
+			h.backup = &history{token: h.directory.token, list: h.directory.list, quorum: len(next.machines)/2 + 1}
+		}
 	case "revert":
-		if s.directory[id] = s.spare[id]; s.spare[id] != nil {
-			s.spare[id].founders = union(s.spare[id].founders, id)
+		if h.directory, h.isBehind = h.backup, true; h.backup != nil {
+			h.backup.founders = union(h.backup.founders, h.id)
 		}
 	case "clone":
-		s.directory[id] = s.directory[next.argument]
+		h.directory = &history{token: "clone", list: h.id}
 	case "save":
 		s.snapshots++
 	case "restore":
-		s.directory[id] = s.begin(id, fmt.Sprint("snapshot ", s.snapshots), 1)
+		h.directory, h.isRefilled = s.begin(h, fmt.Sprint("snapshot ", s.snapshots), 1), false
+		h.isBehind = true
+	case "add", "invite", "remove":
+		if via := s.among(next.argument)[0]; via.directory != nil {
+			cluster := via.directory.cluster()
+			if s.members[cluster] = union(s.members[cluster], h.id); next.verb == "remove" {
+				s.members[cluster] = without(s.members[cluster], h.id)
+			}
+			h.ran = ""
+		}
+	case "write":
+		for _, peer := range s.running(allMachines) {
+			peer.isBehind = false // the operator has waited for the members
+		}
 	}
+}
+
+func (s *site) start(h *host) {
+	h.isStarted = true
+	wasEmpty := h.directory == nil
+	if wasEmpty {
+		if h.directory = s.startEmpty(h); h.directory == nil {
+			return
+		}
+	}
+	if cluster := h.directory.cluster(); h.ran != cluster {
+		h.ran, h.ranTested, h.isBehind = cluster, false, false
+	}
+	if h.isForced {
+		s.members[h.ran] = h.id
+	}
+	h.isRefilled = h.isRefilled || wasEmpty && h.ranTested && h.program == "etcd"
+	h.ranTested = h.ranTested || h.program == "tested"
 }
 
 // startEmpty returns the history that an empty member takes from a listed peer or founds, or nil if etcd exits.
-func (s *site) startEmpty(id string) *history {
-	own := s.settings[id]
-	for peer := range strings.SplitSeq(own.list, "") {
-		h := s.directory[peer]
-		if !strings.Contains(s.started, peer) || !h.hasData() {
-			continue
-		}
-		if own.state == "existing" {
-			return h
-		}
-		if h.cluster == own.token+own.list && strings.Contains(h.founders, id) {
+func (s *site) startEmpty(h *host) *history {
+	for _, peer := range s.running(h.list) {
+		switch theirs := peer.directory; {
+		case !theirs.hasData():
+		case h.state == "existing":
+			return theirs
+		case theirs.token == h.token && theirs.list == h.list && h.ran == theirs.cluster():
 			return nil // "has already been bootstrapped"
 		}
 	}
-	if own.state == "existing" {
+	if h.state == "existing" {
 		return nil
 	}
-	return s.begin(id, "founding", len(own.list)/2+1)
+	return s.begin(h, "founding", len(h.list)/2+1)
 }
 
-// begin returns the history that the machine begins with its settings. A machine that does that twice begins another one.
-func (s *site) begin(id, origin string, quorum int) *history {
-	cluster := s.settings[id].token + s.settings[id].list
-	h := s.begun[cluster+origin]
-	if h == nil || origin == "founding" && h.hasData() && strings.Contains(h.founders, id) {
-		h = &history{cluster: cluster, quorum: quorum}
-		s.begun[cluster+origin] = h
+// begin returns the history that a host begins with its settings. A host that founds a cluster twice begins another one.
+func (s *site) begin(h *host, origin string, quorum int) *history {
+	next := &history{token: h.token, list: h.list, quorum: quorum}
+	key := next.cluster() + "/" + origin
+	if old := s.begun[key]; old == nil || origin == "founding" && old.hasData() && strings.Contains(old.founders, h.id) {
+		s.begun[key], s.members[next.cluster()] = next, h.list
 	}
-	h.founders = union(h.founders, id)
-	return h
-}
-
-// fork returns the history that begins if a majority goes back to the copies that this step makes.
-func (s *site) fork(id string, backup step) *history {
-	if first := backup.machines[:1]; id != first {
-		return s.spare[first]
-	}
-	if s.directory[id] == nil {
-		return nil
-	}
-	return &history{cluster: s.directory[id].cluster, quorum: len(backup.machines)/2 + 1}
-}
-
-// mixesHistories reports whether the procedure leaves members running that have different histories with one cluster ID.
-// etcd cannot tell those apart, so it ends with one cluster only by overwriting or merging them. Promises 15 and 17 of
-// docs/guarantees.md forbid that, and all promises assume that no member runs on an older copy.
-func mixesHistories(p procedure) bool {
-	s := follow(p)
-	for one := range strings.SplitSeq(s.started, "") {
-		for other := range strings.SplitSeq(s.started, "") {
-			if a, b := s.directory[one], s.directory[other]; a != b && a.hasData() && b.hasData() && a.cluster == b.cluster {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-func TestOnlyHistoriesWithOneClusterIDAreMixed(t *testing.T) {
-	for text, want := range map[string]bool{
-		"stop 1; restore 1 etcdutl; start 1":                                       true,
-		"stop 12; restore 12 etcdutl; start 12":                                    true,
-		"stop 123; wipe 12; start 12; start 3":                                     true,
-		"stop 1; restore 1 etcdutl":                                                false,
-		"stop 1; token 1 second; restore 1 etcdutl; start 1":                       false,
-		"stop 1; restore 1 etcdutl; start 1; stop 23; restore 23 tested; start 23": false,
-		"stop 12; wipe 12; start 12":                                               false,
-		"stop 123; wipe 123; start 123":                                            false,
-		"stop 123; wipe 1; start 1; start 23":                                      false,
-		"stop 1; wipe 1; state 1 existing; start 1":                                false,
-		"stop 123; force 1 on; start 123":                                          false,
-		"stop 123; backup 123; start 123; stop 12; revert 12; start 12":            true,
-		"stop 123; backup 123; start 123; stop 123; revert 123; start 123":         false,
-		"stop 123; backup 123; start 123; stop 1; revert 1; start 1":               false,
-	} {
-		if got := mixesHistories(steps(t, "start 123; save 1;"+text)); got != want {
-			t.Errorf("%s: got %v", text, got)
-		}
-	}
+	s.begun[key].founders = union(s.begun[key].founders, h.id)
+	return s.begun[key]
 }
