@@ -32,7 +32,7 @@ func awaitRemoval(t *testing.T, m *harness.Member) {
 }
 
 // TestForcedForksAreReported forces one member beside a majority with a later write, which stops and keeps that write, and
-// then a second member.
+// then a second member, which obeys only while the first is down.
 func TestForcedForksAreReported(t *testing.T) {
 	harness.Parallel(t)
 	for _, mix := range []clusters.Mix{"QQQ", "EEE"} {
@@ -52,9 +52,15 @@ func TestForcedForksAreReported(t *testing.T) {
 			}
 			requireValue(t, "old", first)
 
+			flags := second.Flags
+			second.Flags = slices.Concat(flags, []string{"--force-new-cluster"})
+			spawnAll(t, second)
+			awaitRemoval(t, second)
+			second.Flags = flags
+
+			harness.MustStop(t, first)
 			startForced(c, second)
 			requireValue(t, "later", second)
-			harness.MustStop(t, first)
 			c.Start(first)
 			for m, other := range map[*harness.Member]*harness.Member{first: second, second: first} {
 				fixture.WaitLogged(t, m, anotherHistory)

@@ -205,6 +205,9 @@ fn run(
     }
     reporter.update(|state| match ended {
         Ok(Ended::Stopped) => state.result = Some(Ok(())),
+        Ok(Ended::Removed) if state.addresses.is_none() => {
+            state.addresses = Some(Err(StartError::DataDir(ServeError::Removed.to_string())));
+        }
         Ok(Ended::Removed) => state.result = Some(Err(ServeError::Removed)),
         Ok(Ended::Fatal(reason)) => state.result = Some(Err(ServeError::Fatal(reason))),
         Ok(Ended::Proxy) => {

@@ -16,7 +16,11 @@ const LAYERS: [(&str, &str); 11] = [
     ("protocols", "cluster_header services gateway v2 http"),
     ("ports", "stop connection acceptor local_socket peer_port"),
     ("", "tasks"),
-    ("start", "advertised startup origin witnesses nesting removal auto_join restore run"),
+    (
+        "start",
+        "advertised startup wait_log liveness promotion witnesses nesting removal force restore \
+         driver run",
+    ),
     ("", "library command"),
 ];
 

@@ -372,6 +372,7 @@ impl Raft {
         }
         if message::is_about_votes(kind) {
             self.attach_commit(&mut message);
+            self.attach_partner(&mut message);
         }
         if !self.waits_for_disk(&message) {
             assert_ne!(message.to(), self.config.id.0, "a member must not send {kind:?} to itself");

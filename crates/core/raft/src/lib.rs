@@ -68,7 +68,7 @@ pub use core::{Raft, Role, Status};
 pub use inflights::{Inflights, queued_bytes};
 pub use log::{Log, Position, snapshot_position};
 pub use log_lines::{LogLine, Lost};
-pub use membership::{ChangeQuorum, proven_commit};
+pub use membership::{ChangeQuorum, is_from_only_partner, proven_commit};
 pub use progress::{Progress, ProgressState};
 pub use propose::{ProposeError, conf_change_entry, normal_entry};
 pub use ready::{Append, AppendReceipt, ReadState, Ready, SoftState};

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Term};
-use proto::raftpb::{ConfChange, ConfChangeV2, ConfState, Entry, Message};
+use proto::raftpb::{ConfChange, ConfChangeV2, ConfState, Entry, Message, MessageType};
 
 use crate::confchange::{self, ConfChangeError};
 use crate::core::{Raft, Role};
@@ -73,7 +73,29 @@ impl ChangeQuorum {
     }
 }
 
+/// Whether a vote request says that no entry was committed without its sender: the sender and the
+/// receiver are the only voters, and no change of members is pending in the sender's log.
+pub fn is_from_only_partner(request: &Message) -> bool {
+    request.reject_hint == Some(request.to())
+}
+
 impl Raft {
+    /// Adds the claim of [`is_from_only_partner`], in a field that etcd neither sets nor reads.
+    pub(crate) fn attach_partner(&self, request: &mut Message) {
+        let voters = &self.tracker.configuration().voters;
+        if self.config.durable_changes
+            && matches!(request.r#type(), MessageType::MsgPreVote | MessageType::MsgVote)
+            && voters.outgoing.0.is_empty()
+            && voters.incoming.0.len() == 2
+            && !self
+                .log
+                .slice(self.log.committed(), self.log.last().index)
+                .any(message::is_conf_change)
+        {
+            request.reject_hint = request.to;
+        }
+    }
+
     /// Adds the commit position to a vote message, in fields that etcd neither sets nor reads.
     pub(crate) fn attach_commit(&self, message: &mut Message) {
         if self.config.durable_changes && !is_on(Mutant::VoteWithoutCommit) {

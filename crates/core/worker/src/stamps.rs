@@ -7,9 +7,9 @@
 //! *Invariants.* A founder's stamp is durable before the member first takes part in raft. The
 //! stamps of a fork are durable before its log removes the other members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use base::{MemberId, Term};
+use base::Term;
 use node::start::{Stamp, StampRecord, Stamps};
 use storage::datadir::DataDir;
 use storage::disk::Disk;
@@ -50,22 +50,7 @@ pub fn establish(
         // One file is enough, so a full disk must not keep the member from starting.
         let _unwritten = write(disk, dir, &stored);
     }
-    let [committed, logged] = members(opened)?;
-    let is_stable = committed == logged && opened.damage.is_none();
-    let voters = logged.into_iter().filter(|(_, is_learner)| is_stable && !is_learner);
-    Ok(Stamps::resume(identity.member, stored).among(&voters.map(|(id, _)| id).collect()))
-}
-
-/// The members as of the commit index, and as of the end of the log, which the others may or may
-/// not have committed. The value is true for a learner.
-fn members(
-    Opened { store, restored, .. }: &Opened,
-) -> Result<[BTreeMap<MemberId, bool>; 2], StartError> {
-    let at = |index| {
-        let entries = restored.entries.iter().take_while(|entry| entry.index() <= index);
-        members_after(Some(store), BTreeSet::new(), entries)
-    };
-    Ok([at(restored.hard_state.commit())?, at(u64::MAX)?])
+    Ok(Stamps::resume(identity.member, stored))
 }
 
 /// Replaces the stamps with `fresh`, unless the member is alone already. Call this before
@@ -76,14 +61,18 @@ pub fn fork(
     opened: &Opened,
     fresh: Stamp,
 ) -> Result<(), StartError> {
-    let own = opened.identity.member;
-    let mut others =
-        BTreeSet::from_iter(members(opened)?.into_iter().flat_map(BTreeMap::into_keys));
-    if others.remove(&own) && others.is_empty() {
+    let Opened { identity, store, restored, .. } = opened;
+    // The others may or may not have committed the end of this log.
+    let mut members = BTreeSet::new();
+    for upto in [restored.hard_state.commit(), u64::MAX] {
+        let entries = restored.entries.iter().take_while(|entry| entry.index() <= upto);
+        members.extend(members_after(Some(store), BTreeSet::new(), entries)?.into_keys());
+    }
+    if members.remove(&identity.member) && members.is_empty() {
         return Ok(());
     }
     let mut record = read(disk, dir)?;
-    record.fork(own, &others, fresh);
+    record.fork(identity.member, &members, fresh);
     write(disk, dir, &record)
 }
 

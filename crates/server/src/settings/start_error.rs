@@ -65,6 +65,11 @@ pub(crate) fn classify<E: ToString>(variant: fn(String) -> StartError) -> impl F
     move |error| variant(error.to_string())
 }
 
+/// Classifies a failure to read or write a record in the data directory.
+pub(crate) fn file_error(error: OpenError) -> StartError {
+    open_error(&error, false)
+}
+
 /// Classifies a failure to open the data directory. `is_forced` is `--force-new-cluster`.
 pub(crate) fn open_error(error: &OpenError, is_forced: bool) -> StartError {
     match error {

@@ -30,10 +30,10 @@ use worker::staging::forget_source;
 
 use super::restore::Restore;
 use super::wait_log::WaitLog;
-use super::{force, startup};
+use super::{force, removal, startup};
 use crate::ports::peer_port::PeerPort;
 use crate::settings::refusal::Refusal;
-use crate::settings::start_error::{StartError, classify, open_error};
+use crate::settings::start_error::{StartError, classify, file_error};
 
 /// What the steps of a start need.
 pub(super) struct Driver<'a> {
@@ -55,11 +55,20 @@ pub(super) struct Opening {
     pub(super) promotes: bool,
 }
 
+/// What a process does after the steps.
+pub(super) enum Next {
+    Open(Opening),
+    /// The cluster of the discovery URL is full, and `--discovery-fallback` asks for a proxy.
+    Proxy,
+    /// The member was removed, and does not obey `--force-new-cluster`.
+    Exit,
+}
+
 impl Driver<'_> {
     /// Finds the member's cluster, and waits for as long as it can safely neither found nor join
-    /// one. Returns `None` if the process must run as a proxy instead.
-    pub(super) async fn run(mut self, has_wal: bool) -> Result<Option<Opening>, StartError> {
-        let Self { config, settings, directory, .. } = self;
+    /// one.
+    pub(super) async fn run(mut self, has_wal: bool) -> Result<Next, StartError> {
+        let Self { config, settings, directory, client, .. } = self;
         let mut record = match join_record::read(&Real, directory) {
             // With etcd's flags alone, the record only tells other members the token.
             Err(_) if matches!(settings.mode, Mode::New | Mode::Existing) => Record::default(),
@@ -72,10 +81,14 @@ impl Driver<'_> {
             _ => record.removal = worker::removal::read(&Real, directory).map_err(file_error)?,
         }
         self.report_data(&record);
-        let is_forced = force::takes_effect(&self, has_wal, &record).await;
+        let is_forced = force::takes_effect(config, settings, client, has_wal, &record).await;
+        if is_forced && force::is_removed(config, settings, client).await {
+            removal::refuse_force();
+            return Ok(Next::Exit);
+        }
         let mut bootstrapped = if !has_wal {
             let Some(found) = self.enter(&mut record, restore.as_mut()).await? else {
-                return Ok(None);
+                return Ok(Next::Proxy);
             };
             found
         } else if self.admin.is_none() {
@@ -97,10 +110,11 @@ impl Driver<'_> {
         }
         restore.iter().for_each(|_| Restore::warn_of_flag());
         let promotes = !config.replica && !record.is_replica;
-        Ok(Some(Opening { bootstrapped, is_forced, promotes }))
+        Ok(Next::Open(Opening { bootstrapped, is_forced, promotes }))
     }
 
-    /// Executes the steps of an empty member, and keeps `record` as it is on the disk.
+    /// Executes the steps of an empty member, and keeps `record` as it is on the disk. Returns
+    /// `None` for [`Next::Proxy`].
     async fn enter(
         &mut self,
         record: &mut Record,
@@ -235,8 +249,8 @@ impl Driver<'_> {
     }
 
     /// Tells members that want to join about the data in this directory, if it has any. A recorded
-    /// token is reported even without `--auto-join`, because the IDs of restored or replaced members
-    /// do not prove it.
+    /// token is reported even without `--auto-join`, because the IDs of restored or replaced
+    /// members do not prove it.
     fn report_data(&self, record: &Record) {
         if (self.admin.is_some() || record.token.is_some())
             && let Some(identity) = read_identity(&Real, self.directory)
@@ -279,8 +293,4 @@ fn listed(config: &Config) -> Result<InitialCluster, StartError> {
     InitialCluster::parse(&config.initial_cluster).map_err(|error| {
         StartError::Discovery(config.locate("initial-cluster", &error.to_string()))
     })
-}
-
-pub(super) fn file_error(error: OpenError) -> StartError {
-    open_error(&error, false)
 }

@@ -1,32 +1,45 @@
-//! Keeps a `--force-new-cluster` that was left in the flags from splitting a cluster with
-//! `--auto-join`. The others rejoin by themselves, so nothing prompts the operator to remove it.
+//! Keeps a `--force-new-cluster` that was left in the flags from splitting a cluster.
 
+use std::collections::BTreeSet;
+
+use config::Config;
+use discovery::bootstrap::SURVEY_TIMEOUT;
+use discovery::peers::readable;
 use discovery::survey::ask_all;
-use node::start::{Data, History, Record, Stamps, Survey};
+use node::start::{Data, History, Record, Settings, Stamps, Survey};
+use peer::Client;
 use storage::datadir::DataDir;
 use storage::disk::Real;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use worker::bootstrap::{read_identity, read_members};
+use worker::bootstrap::{Identity, read_identity, read_members};
 use worker::join_record;
 
-use super::driver::{Driver, file_error};
 use super::startup;
 use super::witnesses::ROUND_TIMEOUTS;
-use crate::settings::start_error::StartError;
+use crate::settings::data_dir;
+use crate::settings::start_error::{StartError, file_error};
 
 /// The number of surveys per election timeout, while the member waits for silent members.
 const SURVEYS_PER_TIMEOUT: u32 = 5;
 
-/// Whether the member has the flag, and obeys it.
-pub(super) async fn takes_effect(driver: &Driver<'_>, has_wal: bool, record: &Record) -> bool {
-    if !driver.config.force_new_cluster || driver.admin.is_none() {
-        return driver.config.force_new_cluster;
+/// Whether the member has the flag, and obeys it. With `--auto-join` the others rejoin by
+/// themselves, so nothing prompts the operator to remove the flag.
+pub(super) async fn takes_effect(
+    config: &Config,
+    settings: &Settings,
+    client: &Client,
+    has_wal: bool,
+    record: &Record,
+) -> bool {
+    if !config.force_new_cluster || !config.auto_join.is_enabled {
+        return config.force_new_cluster;
     }
     let reason = if !has_wal || record.nonce.is_some() {
         "this member has no data"
     } else if record.had_force_flag {
         "the previous start had the flag too"
-    } else if has_majority(driver).await == Some(true) {
+    } else if has_majority(config, settings, client).await == Some(true) {
         "most members are running and have their data"
     } else {
         return true;
@@ -41,8 +54,8 @@ pub(super) async fn takes_effect(driver: &Driver<'_>, has_wal: bool, record: &Re
 }
 
 /// Asks the listed members. `None` if too few answer, or if the directory cannot be read.
-async fn has_majority(driver: &Driver<'_>) -> Option<bool> {
-    let Driver { config, settings, directory, client, .. } = *driver;
+async fn has_majority(config: &Config, settings: &Settings, client: &Client) -> Option<bool> {
+    let directory = &data_dir::of(config);
     let identity = read_identity(&Real, directory)?;
     let members = read_members(&Real, directory, &startup::files(config));
     let stamps = Stamps::resume(identity.member, worker::stamps::read(&Real, directory).ok()?);
@@ -60,6 +73,22 @@ async fn has_majority(driver: &Driver<'_>) -> Option<bool> {
         }
     };
     timeout(settings.election_timeout * ROUND_TIMEOUTS, asking).await.ok()
+}
+
+/// Whether a peer says that this member was removed. Once it is forced, it calls no peer again.
+pub(super) async fn is_removed(config: &Config, settings: &Settings, client: &Client) -> bool {
+    let directory = &data_dir::of(config);
+    let Some(Identity { member, cluster }) = read_identity(&Real, directory) else { return false };
+    let members = read_members(&Real, directory, &startup::files(config));
+    let others = members.iter().filter(|it| it.id != member).flat_map(|it| &it.peer_urls);
+    let urls = others.chain(settings.urls()).filter(|url| !settings.own_urls().contains(url));
+    let mut asked = JoinSet::new();
+    for url in readable(&Vec::from_iter(BTreeSet::from_iter(urls.cloned()))) {
+        let client = client.clone();
+        asked
+            .spawn(async move { client.is_removed(&url, (cluster, member), SURVEY_TIMEOUT).await });
+    }
+    asked.join_all().await.contains(&true)
 }
 
 /// Stores whether this start has the flag.

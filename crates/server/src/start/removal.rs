@@ -10,6 +10,14 @@ use crate::settings::data_dir;
 /// etcd's error for a member that has been removed from its cluster.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
+/// Logs the removal of a member that would have become a second cluster.
+pub(super) fn refuse_force() {
+    let remedy = "--force-new-cluster is not obeyed while the cluster that has removed this member \
+                  runs. Keep the data directory, which may hold later writes; to use its data, \
+                  stop that cluster, or run `quorate utl rescue`";
+    logging::warn("server error").field("error", REMOVED).field("remedy", remedy).emit();
+}
+
 /// Logs the removal. With `--auto-join`, also leaves the note that prevents a second founding.
 /// Without that flag, tools such as Talos expect an empty directory once `member` is gone.
 pub(super) fn announce(config: &Config, member: &Member) {

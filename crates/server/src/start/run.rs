@@ -50,8 +50,8 @@ use crate::settings::capacities::Capacities;
 use crate::settings::data_dir;
 use crate::settings::refusal::Refusal;
 use crate::settings::reload::{self, Live};
-use crate::settings::start_error::{StartError, classify, open_error};
-use crate::start::driver::{Driver, Opening, file_error};
+use crate::settings::start_error::{StartError, classify, file_error, open_error};
+use crate::start::driver::{Driver, Next, Opening};
 use crate::start::{force, liveness, nesting, promotion, removal, startup, witnesses};
 use crate::state::core::{Core, Notifications, Options, Phase};
 use crate::state::damage::DamageReporter;
@@ -122,10 +122,13 @@ pub(crate) async fn serve(
     let config = &*config;
     let client = peer::Client::new(Arc::clone(&prepared.network.dial), config.peer_dial_timeout());
     let opening = tokio::select! {
-        opening = prepared.bootstrap(config, &client) => opening?,
+        next = prepared.bootstrap(config, &client) => match next? {
+            Next::Open(opening) => opening,
+            Next::Proxy => return Ok(Ended::Proxy),
+            Next::Exit => return Ok(Ended::Removed),
+        },
         _ = &mut control.stop => return Ok(Ended::Stopped),
     };
-    let Some(opening) = opening else { return Ok(Ended::Proxy) };
     (control.report)(Stage::Bootstrapped);
     let live = Arc::clone(&prepared.live);
     let effective = Config { force_new_cluster: opening.is_forced, ..config.clone() };
@@ -224,12 +227,12 @@ impl Prepared {
         })
     }
 
-    /// Finds the member's cluster. Returns `None` if the process must run as a proxy instead.
+    /// Finds the member's cluster.
     async fn bootstrap(
         &mut self,
         config: &Config,
         client: &peer::Client,
-    ) -> Result<Option<Opening>, StartError> {
+    ) -> Result<Next, StartError> {
         // SRV records may have replaced the list by now.
         let settings = &Settings { nesting: self.nesting.take(), ..witnesses::settings(config) };
         let (directory, port, admin) = (&self.directory, &*self.peer_port, self.admin.as_mut());
@@ -531,7 +534,9 @@ pub(crate) async fn with_member(capacities: Capacities, test: impl AsyncFnOnce(&
     config.derive();
     let mut prepared = Prepared::prepare(&mut config).await.unwrap();
     let client = peer::Client::new(Arc::clone(&prepared.network.dial), config.peer_dial_timeout());
-    let cluster = prepared.bootstrap(&config, &client).await.unwrap().unwrap();
+    let Ok(Next::Open(cluster)) = prepared.bootstrap(&config, &client).await else {
+        panic!("the member has no cluster")
+    };
     let (_running, mut stop) = oneshot::channel();
     let starting = prepared.start(&config, &capacities, cluster, &client, &mut stop);
     let running = starting.await.unwrap().unwrap();

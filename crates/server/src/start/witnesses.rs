@@ -9,7 +9,7 @@ use std::time::Duration;
 use config::{Config, InitialCluster};
 use discovery::survey::{self, ask_all};
 use net::Url;
-use node::start::{Data, Report, Settings, Survey};
+use node::start::{Data, Report, SILENCE_TIMEOUTS, Settings, Survey};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -40,7 +40,7 @@ pub(super) async fn before_serving(api: &Api, config: &Config) -> Result<(), Sta
     if api.member.was_superseded() {
         // A supervisor would otherwise make it serve for a moment after each restart.
         logging::info("waiting for a call from the cluster that has superseded this member").emit();
-        sleep(settings.election_timeout * ROUND_TIMEOUTS).await;
+        sleep(settings.election_timeout * SILENCE_TIMEOUTS).await;
         api.member.end_supersession();
     }
     let data = data(api);

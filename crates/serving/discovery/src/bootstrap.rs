@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  found:  compatible versions? ─► the discovery service, if there is one ─► the founders
-//!  join:   GET /members of the others ─► same URLs, their IDs ─► compatible versions? ─► the own ID
+//!  join:   GET /members of the others ─► same URLs, their IDs ─► compatible versions? ─► own ID
 //! ```
 //!
 //! *Invariants.* This module writes nothing. The member does not start unless its flags agree with

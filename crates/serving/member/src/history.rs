@@ -6,14 +6,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::{ClusterId, MemberId};
 use node::origin::Record;
-use node::start::{Caller, History, Refusal, Stamps};
+use node::start::{Caller, History, Refusal, SILENCE_TIMEOUTS, Stamps};
 use parking_lot::Mutex;
 use peer::Event;
-use proto::raftpb::{Message, MessageType};
+use proto::raftpb::Message;
 use store::Shared;
 use worker::DataFiles;
 
@@ -23,6 +23,7 @@ use super::callers::Callers;
 /// The history of this member.
 pub(super) struct OwnHistory {
     cluster: ClusterId,
+    election_timeout: Duration,
     records: Mutex<Records>,
     /// A copy of [`Stamps::is_settled`], so that a message needs no lock.
     is_settled: AtomicBool,
@@ -35,19 +36,23 @@ pub(super) struct OwnHistory {
 struct Records {
     restore: Option<Record>,
     stamps: Stamps,
+    /// The last call of a member that the store does not list.
+    unlisted_call: Instant,
 }
 
 impl OwnHistory {
     pub(super) fn new(
         cluster: ClusterId,
+        election_timeout: Duration,
         (restore, stamps): (Option<Record>, Stamps),
         store: Arc<Shared>,
         files: DataFiles,
         observer: Arc<dyn Observer>,
     ) -> Self {
         let is_settled = AtomicBool::new(stamps.is_settled());
-        let (records, callers) = (Mutex::new(Records { restore, stamps }), Mutex::default());
-        Self { cluster, records, is_settled, callers, store, files, observer }
+        let records = Mutex::new(Records { restore, stamps, unlisted_call: Instant::now() });
+        let callers = Mutex::default();
+        Self { cluster, election_timeout, records, is_settled, callers, store, files, observer }
     }
 
     pub(super) fn restore(&self) -> Option<Record> {
@@ -72,13 +77,16 @@ impl OwnHistory {
     ) -> Result<bool, String> {
         let mut records = self.records.lock();
         if let Err(mismatch) = self.history(&records, Some(peer)).admit(shown) {
-            self.update(&mut records, |stamps| stamps.lose_witness(peer))?;
+            self.update(&mut records, |stamps| stamps.lose_witnesses(|id| id == peer))?;
             return Err(mismatch.to_string());
         }
         if !is_addressed {
             return Ok(false);
         }
         self.callers.lock().forget((self.cluster, peer));
+        if self.store.member(peer).is_none() {
+            records.unlisted_call = Instant::now();
+        }
         if let Some(record) = &mut records.restore
             && record.note(peer, shown.origin)
             && let Err(error) = worker::origin::write(&*self.files.disk, &self.files.dir, record)
@@ -102,9 +110,9 @@ impl OwnHistory {
     }
 
     /// Notes a message that is about to be passed to raft.
-    pub(super) fn receive(&self, kind: MessageType) {
+    pub(super) fn receive(&self, message: &Message) {
         if !self.is_settled.load(Ordering::Acquire) {
-            self.records.lock().stamps.receive(kind);
+            self.records.lock().stamps.receive(message);
         }
     }
 
@@ -114,13 +122,16 @@ impl OwnHistory {
         if self.is_settled.load(Ordering::Acquire) {
             return false;
         }
+        let mut records = self.records.lock();
+        let is_silent = records.unlisted_call.elapsed() > self.election_timeout * SILENCE_TIMEOUTS;
         let send = |stamps: &mut Stamps| {
+            stamps.lose_witnesses(|id| is_silent && self.store.member(id).is_none());
             if has_caught_up {
                 stamps.caught_up();
             }
             messages.retain(|message| stamps.send(message.r#type(), MemberId(message.to())));
         };
-        self.update(&mut self.records.lock(), send).unwrap_or_else(|error| {
+        self.update(&mut records, send).unwrap_or_else(|error| {
             // Raft repeats its messages, and so this attempt.
             messages.clear();
             let event = Event::warn("failed to record that this member has caught up");

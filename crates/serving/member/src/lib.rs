@@ -265,6 +265,7 @@ impl Member {
         let stamps = worker::stamps::establish(&*disk, &config.dir, &opened, is_forced, fresh)?;
         let history = Arc::new(OwnHistory::new(
             cluster,
+            config.election(),
             (opened.origin.clone(), stamps),
             Arc::clone(&store),
             files.clone(),
@@ -339,7 +340,7 @@ impl Member {
         self.0.history.shown_to(None)
     }
 
-    /// Whether this member has last stopped because another cluster knows it from another directory.
+    /// Whether this member has last stopped because a cluster knows it from another directory.
     pub fn was_superseded(&self) -> bool {
         self.0.history.was_superseded()
     }

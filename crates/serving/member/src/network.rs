@@ -168,7 +168,7 @@ impl Mailbox {
 
 impl Handler for Mailbox {
     fn message(&self, message: Message) {
-        self.history.receive(message.r#type());
+        self.history.receive(&message);
         count_appends(&self.links.received.appends, std::slice::from_ref(&message));
         let (received, entry_bytes) = (&self.links.received, entry_bytes(&message));
         if !received.reserve(entry_bytes) {
@@ -224,7 +224,7 @@ impl Handler for Mailbox {
         message: Message,
         body: SnapshotBody,
     ) -> BoxFuture<'static, Result<(), ReceiveError>> {
-        self.history.receive(message.r#type());
+        self.history.receive(&message);
         let (files, links) = (self.files.clone(), Arc::clone(&self.links));
         let observer = Arc::clone(&self.observer);
         let number = self.receiving.fetch_add(1, Ordering::Relaxed);

@@ -35,8 +35,10 @@ use crate::call::{Call, Caller, require_member};
 use crate::codec;
 use crate::dial::Dial;
 use crate::limits;
-use crate::local::CLUSTER_ID;
 pub use crate::local::ORIGIN;
+use crate::local::{CLUSTER_ID, Local};
+use crate::version::Version;
+use crate::writer::StreamKind;
 
 /// How long a joining member waits for the list of members (etcd: `GetClusterFromRemotePeers`).
 pub const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -270,6 +272,21 @@ impl Client {
     /// `GET /members/auto-join`: the state of the member's data directory, as JSON.
     pub async fn join_status(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
         Ok(self.get(url, JOIN_STATUS_PATH, within).await?.body)
+    }
+
+    /// Whether the member at `url` says that `member` was removed from `cluster`. The request for a
+    /// stream names no recipient, so any other answer is a refusal too.
+    pub async fn is_removed(
+        &self,
+        url: &Url,
+        (cluster, member): (ClusterId, MemberId),
+        within: Duration,
+    ) -> bool {
+        let local = Local::new(member, cluster, (Version::ETCD, Version::OLDEST_PEER), &[]);
+        let call =
+            local.add_identity(Call::get(format!("{}/{member}", StreamKind::Message.path())));
+        let response = self.0.request_once(url, call, limits::ERROR_BODY_BYTES_MAX, within).await;
+        response.is_ok_and(|it| it.status == 410 && require_member(410, &it.headers).is_ok())
     }
 
     /// `GET /members/backup`: the state of the member's backup, as JSON.

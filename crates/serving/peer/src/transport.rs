@@ -224,7 +224,7 @@ impl Transport {
         }
     }
 
-    /// Ends each stream after its queued messages, so that the member which reads it dials again and
+    /// Ends each stream after its queued messages, so that its reader dials again and
     /// sees the new [`Handler::history`]. Meanwhile, messages go in requests, which show it too.
     pub fn renew_streams(&self) {
         self.0.core.renew_streams();

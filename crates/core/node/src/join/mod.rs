@@ -6,9 +6,9 @@
 //!                    ▲     ├─ this member has started before ─► Refuse
 //!                    └─────┴─ pause
 //!  --restore-from  survey, until no listed member has data ─► Stage ─► as below, but never joins
-//!  --auto-join     store a nonce ─► survey ─┬─ all empty twice, or own nonce is a founder's ─► Found
-//!                                     ▲     ├─ a cluster ─► remove former self ─► add learner ─► Join
-//!                                     └─────┴─ anything else, or any failure ─► pause
+//!  --auto-join     nonce ─► survey ─┬─ all empty twice, or own nonce among the founders ─► Found
+//!                             ▲     ├─ a cluster ─► remove former self ─► add learner ─► Join
+//!                             └─────┴─ anything else, or any failure ─► pause
 //! ```
 //!
 //! The caller executes one [`Step`] at a time, and passes its [`Outcome`] to [`Joiner::next`].

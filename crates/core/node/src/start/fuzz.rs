@@ -8,7 +8,7 @@ use crate::join::tests::settings;
 
 const TESTIMONY: &str = r#"{"history":{"cluster":8,"origin":{"revision":5,"digest":6},
     "is_required":true,"revision":9,"founding":{"member":1,"stamps":{"1":11,"2":12},
-    "started":[1,2],"is_blank":false,"evicted":[3],"partner":2},"is_leader":true},"token":4}"#;
+    "started":[1,2],"is_blank":false,"evicted":[3]},"is_leader":true},"token":4}"#;
 
 const STAMPS: &str = r#"{"stamps":{"1":11,"2":12},"is_successor":true,"evicted":[3]}"#;
 

@@ -40,3 +40,6 @@ pub use staged::{Content, Staged};
 pub use stamps::{Founding, Stamp, StampRecord, Stamps};
 pub use survey::{Answer, Caller, Membership, Survey, Testimony};
 pub use waiting::{Failure, Request, Waiting};
+
+/// The number of election timeouts after which a silent caller counts as gone.
+pub const SILENCE_TIMEOUTS: u32 = 5;

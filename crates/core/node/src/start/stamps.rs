@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::mutant::{self, Mutant};
 use base::{MemberId, Term};
-use proto::raftpb::MessageType;
+use proto::raftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
 use store::Member;
 use store::identity::FIRST_TERM;
@@ -79,9 +79,6 @@ pub struct Founding {
     /// The members that `--force-new-cluster` has removed in this history.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub evicted: BTreeSet<u64>,
-    /// The only other voter, if no entry can have been committed without this member.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub partner: Option<u64>,
 }
 
 impl Founding {
@@ -121,9 +118,7 @@ pub struct Stamps {
     witnesses: BTreeSet<u64>,
     /// Whether a leader has sent entries to this blank directory.
     has_entries: bool,
-    /// See [`Founding::partner`].
-    partner: Option<MemberId>,
-    /// The member whose partner this successor is.
+    /// The member for which a successor may vote.
     candidate: Option<MemberId>,
 }
 
@@ -151,22 +146,7 @@ impl Stamps {
     /// Continues with the record of any other directory.
     pub fn resume(member: MemberId, record: StampRecord) -> Self {
         let (witnesses, has_entries) = (BTreeSet::new(), false);
-        Self {
-            member,
-            record,
-            unshown: None,
-            witnesses,
-            has_entries,
-            partner: None,
-            candidate: None,
-        }
-    }
-
-    /// Notes the `voters` that both the committed part of the log and the whole log have.
-    #[must_use]
-    pub fn among(self, voters: &BTreeSet<MemberId>) -> Self {
-        let is_pair = voters.len() == 2 && voters.contains(&self.member) && self.is_settled();
-        Self { partner: voters.iter().copied().find(|it| is_pair && *it != self.member), ..self }
+        Self { member, record, unshown: None, witnesses, has_entries, candidate: None }
     }
 
     /// What must be durable.
@@ -181,7 +161,7 @@ impl Stamps {
 
     /// Whether no message can change the stamps, or be stopped by them.
     pub const fn is_settled(&self) -> bool {
-        !self.is_blank() && !self.record.is_successor && self.partner.is_none()
+        !self.is_blank() && !self.record.is_successor
     }
 
     /// What this member shows, if its state lists `members`.
@@ -192,14 +172,14 @@ impl Stamps {
         }
         let started = members.iter().filter(|it| !it.client_urls.is_empty());
         let started = started.map(|it| it.id.get()).collect();
-        let (evicted, partner) = (self.record.evicted.clone(), self.partner.map(MemberId::get));
-        Founding { member, stamps, started, is_blank: self.is_blank(), evicted, partner }
+        let evicted = self.record.evicted.clone();
+        Founding { member, stamps, started, is_blank: self.is_blank(), evicted }
     }
 
     /// Takes over the stamps of a peer whose history has passed the comparison.
     pub fn meet(&mut self, peer: &Founding) {
         if peer.is_blank {
-            return self.lose_witness(MemberId(peer.member));
+            return self.lose_witnesses(|id| id.get() == peer.member);
         }
         let id = self.member.get();
         let has_run = peer.stamps.contains_key(&id) || peer.started.contains(&id);
@@ -214,16 +194,16 @@ impl Stamps {
         if self.is_blank() {
             self.witnesses.insert(peer.member);
         }
-        if self.record.is_successor && peer.partner == Some(id) {
-            self.candidate = Some(MemberId(peer.member));
-        }
     }
 
-    /// Notes that `peer` has a blank directory now, or another history. Once all its witnesses are
-    /// gone, a blank directory begins again, because nobody is left to give it their data.
-    pub fn lose_witness(&mut self, peer: MemberId) {
+    /// Notes the witnesses that have gone: they have a blank directory now or another history, or
+    /// they are not listed and have stopped calling. Once all have gone, a blank directory begins
+    /// again, because nobody is left to give it their data.
+    pub fn lose_witnesses(&mut self, has_gone: impl Fn(MemberId) -> bool) {
+        let had_witnesses = !self.witnesses.is_empty();
+        self.witnesses.retain(|id| !has_gone(MemberId(*id)));
         if let Some(own) = self.unshown
-            && self.witnesses.remove(&peer.get())
+            && had_witnesses
             && self.witnesses.is_empty()
             && !self.has_entries
             && !mutant::is_on(Mutant::WitnessNeverLeaves)
@@ -233,8 +213,14 @@ impl Stamps {
     }
 
     /// Notes a message before raft reads it. Entries bind a directory to their history.
-    pub const fn receive(&mut self, kind: MessageType) {
-        self.has_entries |= matches!(kind, MessageType::MsgApp | MessageType::MsgSnap);
+    pub fn receive(&mut self, message: &Message) {
+        self.has_entries |= matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgSnap);
+        if matches!(message.r#type(), MessageType::MsgPreVote | MessageType::MsgVote) {
+            // The log of an empty founder lists the first voters, whatever has happened since.
+            let is_complete =
+                raft::is_from_only_partner(message) && Term(message.log_term()) > FIRST_TERM;
+            self.candidate = is_complete.then(|| MemberId(message.from()));
+        }
     }
 
     /// Notes that this member has applied a request that it has proposed since its start. It then
@@ -254,8 +240,6 @@ impl Stamps {
         use MessageType::{MsgPreVote, MsgPreVoteResp, MsgVote, MsgVoteResp};
         let is_poll = matches!(kind, MsgPreVote | MsgPreVoteResp);
         let is_election = is_poll || matches!(kind, MsgVote | MsgVoteResp);
-        // From here on the log can grow, and so the voters can change.
-        self.partner.take_if(|_| !is_election);
         if self.record.is_successor {
             self.unshown.take_if(|_| self.has_entries);
             let is_vote = matches!(kind, MsgPreVoteResp | MsgVoteResp);

@@ -1,6 +1,7 @@
 //! Tests of single decisions. The search `identity` tries all short sequences of operator's steps.
 
 use base::{ClusterId, MemberId, Rng, Term};
+use proto::raftpb::Message;
 use proto::raftpb::MessageType::{
     MsgApp, MsgAppResp, MsgHeartbeatResp, MsgPreVote, MsgPreVoteResp, MsgVote, MsgVoteResp,
 };
@@ -306,31 +307,29 @@ fn a_successor_without_entries_founds_again_when_all_witnesses_have_gone() {
         [1, 3].into_iter().for_each(|id| stamps.meet(&witness(id)));
         assert!(stamps.send(MsgHeartbeatResp, PEER) && stamps.founding(&[]).is_blank);
         if has_entries {
-            stamps.receive(MsgApp);
+            stamps.receive(&Message { r#type: Some(MsgApp.into()), ..Message::default() });
         }
         // A restart has the same effect, whatever term the member has heard of.
         let log_term = Term(1 + u64::from(has_entries));
         assert_eq!(Stamps::is_due(Term(5), log_term, stamps.record()), !has_entries);
         stamps.meet(&wiped);
         assert!(!stamps.send(MsgPreVote, PEER));
-        stamps.lose_witness(MemberId(3));
+        stamps.lose_witnesses(|id| id == MemberId(3));
         assert_eq!(stamps == first, !has_entries);
     }
 }
 
 #[test]
 fn a_successor_votes_for_its_only_fellow_voter() {
-    let record = StampRecord { stamps: [(1, Stamp(10)), (2, Stamp(20))].into(), ..<_>::default() };
-    let among = |voters: &[u64]| {
-        Stamps::resume(PEER, record.clone()).among(&voters.iter().copied().map(MemberId).collect())
-    };
-    let mut has_followed = among(&[1, 2]);
-    assert!(has_followed.send(MsgAppResp, MemberId(2)));
-    for (survivor, votes) in
-        [(among(&[1, 2]), true), (among(&[1, 2, 3]), false), (has_followed, false)]
+    // A survivor of two voters, one of three, and an empty founder of two.
+    for (reject_hint, log_term, votes) in
+        [(Some(2), 5, true), (None, 5, false), (Some(2), 1, false)]
     {
         let mut stamps = blank(&StampRecord::default(), 21);
-        stamps.meet(&survivor.founding(&[]));
+        stamps.meet(&founded(1, &[(1, 10), (2, 20)], &[1, 2]).founding.unwrap());
+        let (r#type, from, to, log_term) =
+            (Some(MsgPreVote.into()), Some(1), Some(2), Some(log_term));
+        stamps.receive(&Message { r#type, from, to, log_term, reject_hint, ..Message::default() });
         assert_eq!(stamps.send(MsgVoteResp, PEER), votes);
         assert!(!stamps.send(MsgVoteResp, MemberId(3)) && !stamps.send(MsgVote, PEER));
     }

@@ -128,28 +128,6 @@ fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
 }
 
 #[test]
-fn only_a_voter_of_a_settled_pair_shows_a_partner() {
-    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
-    bootstrap::create(&disk, &directory(), "a", &founders()[..2], "t", &files()).unwrap();
-    let partner_after = |entry: Entry| {
-        let mut opened = open(&disk).unwrap();
-        let state = HardState { term: Some(2), ..opened.restored.hard_state };
-        opened.wal.append(&[Entry { term: Some(2), ..entry }], Some(&state)).unwrap();
-        opened.wal.sync().unwrap();
-        drop(opened);
-        let stamps =
-            stamps::establish(&*disk, &directory(), &open(&disk).unwrap(), false, Stamp(1));
-        stamps.unwrap().founding(&[]).partner
-    };
-    let other = bootstrap::member_id(&founders()[1].peer_urls, "t").get();
-    assert_eq!(partner_after(Entry { index: Some(3), ..Entry::default() }), Some(other));
-    let addition = ConfChange { node_id: Some(7), ..ConfChange::default() };
-    let (r#type, data) = (Some(EntryType::EntryConfChange.into()), addition.encode_to_vec());
-    let uncommitted = Entry { r#type, index: Some(4), data: Some(data.into()), term: None };
-    assert_eq!(partner_after(uncommitted), None);
-}
-
-#[test]
 fn either_file_keeps_the_stamps() {
     let disk = found();
     let mut opened = open(&disk).unwrap();

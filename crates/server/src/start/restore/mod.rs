@@ -26,11 +26,10 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use worker::staging::Staging;
 
-use super::driver::file_error;
 use super::startup;
 use crate::settings::data_dir;
 use crate::settings::refusal::Refusal;
-use crate::settings::start_error::{StartError, classify};
+use crate::settings::start_error::{StartError, classify, file_error};
 use later::Rereads;
 
 /// The restore of one member.

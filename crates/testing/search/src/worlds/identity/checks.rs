@@ -138,7 +138,10 @@ impl Scene {
         };
         let others = own.log.voters().without(at);
         // The data of one voter of two is complete. An empty member is no part of a restore.
-        let is_enough = !own.log.has_run() || (others.len() == 1 && !own.log.is_restored());
+        let is_enough = match own.log.has_run() {
+            true => others.len() == 1 && !own.log.is_restored(),
+            false => !self.callers_of(at).any(|it| it.log.has_run() && it.log.lists(at, own.id)),
+        };
         require!(
             own.log.base.is_none()
                 || !own.log.voters().has(at)

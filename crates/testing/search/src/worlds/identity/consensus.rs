@@ -4,7 +4,9 @@
 
 use base::MemberId;
 use node::start::{Caller, Difference, History};
-use proto::raftpb::MessageType::{self, MsgApp, MsgAppResp, MsgVote, MsgVoteResp};
+use proto::raftpb::Message;
+use proto::raftpb::MessageType::{MsgApp, MsgAppResp, MsgVote, MsgVoteResp};
+use store::identity::FIRST_TERM;
 
 use super::log::{Log, unique};
 use super::machine::{Directory, Entry, MACHINES, Machine, Process, Set, name, peer_url};
@@ -16,7 +18,7 @@ use crate::{Violation, require};
 pub(super) fn admit(own: &mut Directory, peer: &Directory) -> Result<(), Difference> {
     let shown = peer.history(Some(own.id));
     let verdict = own.history(Some(peer.id)).compare(&shown);
-    verdict.inspect_err(|_| own.stamps.lose_witness(peer.id))?;
+    verdict.inspect_err(|_| own.stamps.lose_witnesses(|id| id == peer.id))?;
     if !peer.log.seats.iter().flatten().any(|it| it.id == own.id) {
         return Ok(());
     }
@@ -42,6 +44,14 @@ pub(super) fn write(log: &mut Log, group: Set, wipes: [u8; MACHINES]) {
 impl Scene {
     /// Lets each member call the machines of its member list, until none learns anything new.
     pub(super) fn connect(&mut self) -> Result<(), Violation> {
+        for at in self.running().iter() {
+            let callers = Vec::from_iter(self.callers_of(at).map(|it| it.id));
+            let Some(Directory { stamps, log, .. }) = &mut self.machines[at].directory else {
+                continue;
+            };
+            let is_listed = |id| log.seats.iter().flatten().any(|it| it.id == id);
+            stamps.lose_witnesses(|id| !is_listed(id) && !callers.contains(&id));
+        }
         loop {
             (self.links, self.callers) = Default::default();
             let mut has_changed = false;
@@ -55,6 +65,14 @@ impl Scene {
                 return Ok(());
             }
         }
+    }
+
+    /// The running members that call the machine `at`.
+    pub(super) fn callers_of(&self, at: usize) -> impl Iterator<Item = &Directory> {
+        self.machines
+            .iter()
+            .filter_map(Machine::running)
+            .filter(move |it| it.log.machines().has(at))
     }
 
     /// Returns whether the call has changed anything.
@@ -100,8 +118,22 @@ impl Scene {
         Ok(before[0] != caller.stamps || before[1] != own.stamps)
     }
 
-    fn may_send(&self, at: usize, kind: MessageType, to: MemberId) -> bool {
-        self.machines[at].running().is_some_and(|it| it.stamps.clone().send(kind, to))
+    /// Whether the member on `at` may vote for `candidate`, which may be itself.
+    fn may_vote(&self, at: usize, candidate: &Directory) -> bool {
+        let Some(own) = self.machines[at].running() else { return false };
+        let (mut stamps, log) = (own.stamps.clone(), &candidate.log);
+        if own.id == candidate.id {
+            return stamps.send(MsgVote, own.id);
+        }
+        stamps.receive(&Message {
+            r#type: Some(MsgVote.into()),
+            from: Some(candidate.id.get()),
+            to: Some(own.id.get()),
+            log_term: Some(FIRST_TERM.0 + u64::from(log.has_run())),
+            reject_hint: (log.voters().len() == 2).then_some(own.id.get()),
+            ..Message::default()
+        });
+        stamps.send(MsgVoteResp, candidate.id)
     }
 
     /// The members of `log` that its owner on `at` reaches, and that owner.
@@ -117,7 +149,7 @@ impl Scene {
         let log = &own.log;
         let grants = |voter: usize| {
             self.machines[voter].running().is_some_and(|it| it.log.length() <= log.length())
-                && self.may_send(voter, if voter == at { MsgVote } else { MsgVoteResp }, own.id)
+                && self.may_vote(voter, own)
         };
         let electors = self.group(at, log).and(log.voters()).and(Set::of(grants));
         (log.base.is_some() && electors.has(at) && log.is_quorum(electors)).then_some(electors)
@@ -148,7 +180,7 @@ impl Scene {
         for at in followers.into_iter().flat_map(Set::iter) {
             let Some(own) = &mut self.machines[at].directory else { continue };
             let was_blank = own.stamps.is_blank();
-            own.stamps.receive(MsgApp);
+            own.stamps.receive(&Message { r#type: Some(MsgApp.into()), ..Message::default() });
             own.stamps.send(MsgAppResp, MemberId::NONE);
             is_revealed |= own.stamps.is_blank() != was_blank;
         }

@@ -223,11 +223,9 @@ impl Machine {
         };
         let (fresh, is_alone) =
             (Stamp(unique(("stamp", at, self.wipes))), log.machines().len() == 1);
-        let voters = log.voters().iter().filter_map(|at| Some(log.seats[at]?.id));
-        let voters = voters.filter(|_| log.has_run()).collect();
         *stamps = match Stamps::is_due(term, term, stamps.record()) {
             true => Stamps::begin(*id, stamps.record(), fresh, is_alone),
-            false => Stamps::resume(*id, stamps.record().clone()).among(&voters),
+            false => Stamps::resume(*id, stamps.record().clone()),
         };
         (self.process, self.record.nonce, self.record.seen) = (Process::Open, None, None);
         (self.is_restoring, self.staged) = (false, None);

@@ -114,7 +114,7 @@ impl Process {
         shown: &History,
     ) -> Result<bool, StartError> {
         if self.history(cluster, peer).admit(shown).is_err() {
-            self.update(|stamps| stamps.lose_witness(peer))?;
+            self.update(|stamps| stamps.lose_witnesses(|id| id == peer))?;
             return Ok(false);
         }
         if let Some(record) = &mut self.restore
@@ -302,7 +302,7 @@ impl Hosts {
             && shown.map_or(Ok(true), |shown| process.admit(self.cluster, peer, &shown))?
         {
             let (Sent::Message(message) | Sent::Snapshot(message, _)) = &sent;
-            process.stamps.receive(message.r#type());
+            process.stamps.receive(message);
             match sent {
                 Sent::Message(it) => process.member.inbox.push_back(Input::Message(Box::new(it))),
                 Sent::Snapshot(message, file) => {
