@@ -99,7 +99,10 @@ func runInParallel(t *testing.T, name string, leftOut map[string]string, slow []
 	for _, test := range tests {
 		if harness.Full() || !slices.Contains(slow, test) {
 			t.Run(test, func(t *testing.T) {
-				harness.Parallel(t)
+				// These tests allow a delay of only 150 ms under their own load, so they run alone.
+				if !strings.HasPrefix(test, "TestWatchDelay") {
+					harness.Parallel(t)
+				}
 				s.run(t, test, skip)
 			})
 		}

@@ -10,6 +10,10 @@ import (
 
 var resultLine = regexp.MustCompile(`(?m)^ *--- (PASS|FAIL|SKIP): (\S+) \(`)
 
+// lingeringReaders follows the results if all tests have passed, but the suite still reads the output of a process. Some
+// tests of e2e signal their server and do not wait for it. When such a test runs alone, this happens on etcd too.
+var lingeringReaders = regexp.MustCompile(`(?s)\nPASS\nUnexpected goroutines running after all test.*\(\*ExpectProcess\)`)
+
 // results has the names of tests and subtests.
 type results struct{ passed, failed, skipped []string }
 
