@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -15,7 +14,6 @@ import (
 	"quorate/compat/harness"
 	"quorate/compat/internal/clusters"
 	"quorate/compat/internal/expect"
-	"quorate/compat/internal/fixture"
 )
 
 // With these flags no database commit syncs the commit index soon, and a change needs no five stable seconds.

@@ -128,7 +128,7 @@ func TestSupersededMemberStops(t *testing.T) {
 	c.Start(first)
 	for _, m := range others {
 		m.Flags = slices.Concat(m.Flags, []string{"--auto-join"})
-		c.Start(m)
+		spawnAll(t, m)
 		c.WaitVoter(m)
 	}
 	expect.Succeeds(t)(first.Etcdctl("put", "key", "value", "--command-timeout=30s"))
