@@ -1,7 +1,7 @@
-//! Reads the memory limit of this process from cgroup v1 or v2.
+//! Reads the memory limit and the CPU throttling of this process from cgroup v1 or v2.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// cgroup v1 expresses "no limit" as a huge number. Values from this one up mean unlimited.
 const UNLIMITED_MIN: u64 = 1 << 60;
@@ -12,25 +12,52 @@ pub fn memory_limit() -> Option<u64> {
 }
 
 fn limit_below(root: &Path) -> Option<u64> {
-    let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
-    groups.lines().filter_map(|line| limit_of(root, line)).min()
+    let limit = |(group, is_version_2): &(PathBuf, bool)| match is_version_2 {
+        true => version_2_limit(group),
+        false => version_1_limit(group),
+    };
+    groups(root, "memory").iter().filter_map(limit).min()
 }
 
-/// The lowest limit of the cgroup in a line `ID:CONTROLLERS:PATH` and of its ancestors. Inside a
-/// container, `PATH` may be the host's path while only the root of the tree is visible; that root
-/// is then the container's own cgroup.
-fn limit_of(root: &Path, line: &str) -> Option<u64> {
-    let mut parts = line.splitn(3, ':');
-    let (id, controllers, path) = (parts.next()?, parts.next()?, parts.next()?);
-    let (tree, limit_in): (_, fn(&Path) -> Option<u64>) = if id == "0" && controllers.is_empty() {
-        ("sys/fs/cgroup", version_2_limit)
-    } else if controllers.split(',').any(|controller| controller == "memory") {
-        ("sys/fs/cgroup/memory", version_1_limit)
-    } else {
-        return None;
+/// What the kernel has counted for one CPU limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CpuPeriods {
+    /// The periods, usually of 100 ms, in which the cgroup wanted to run.
+    pub all: u64,
+    /// Those in which it was stopped, because it had used up its limit.
+    pub throttled: u64,
+}
+
+/// The counters of each cgroup of this process that has had a CPU limit, by its directory.
+pub fn cpu_periods() -> Vec<(PathBuf, CpuPeriods)> {
+    periods_below(Path::new("/"))
+}
+
+fn periods_below(root: &Path) -> Vec<(PathBuf, CpuPeriods)> {
+    let read = |(group, _): (PathBuf, bool)| {
+        let stat = fs::read_to_string(group.join("cpu.stat")).ok()?;
+        let count = |name| stat.lines().find_map(|line| parse(line.strip_prefix(name)?));
+        let periods = CpuPeriods { all: count("nr_periods ")?, throttled: count("nr_throttled ")? };
+        (periods.all > 0).then_some((group, periods))
     };
-    let groups = Path::new(path).ancestors().map(|group| group.strip_prefix("/").unwrap_or(group));
-    groups.filter_map(|group| limit_in(&root.join(tree).join(group))).min()
+    groups(root, "cpu").into_iter().filter_map(read).collect()
+}
+
+/// The directories of this process's cgroups and of their ancestors, and whether each is of
+/// version 2. Inside a container, `PATH` in a line `ID:CONTROLLERS:PATH` may be the host's path
+/// while only the root of the tree is visible; that root is then the container's own cgroup.
+fn groups(root: &Path, controller: &str) -> Vec<(PathBuf, bool)> {
+    let mut all = Vec::new();
+    for line in fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default().lines() {
+        let [id, controllers, path] = Vec::from_iter(line.splitn(3, ':'))[..] else { continue };
+        let is_version_2 = id == "0" && controllers.is_empty();
+        if is_version_2 || controllers.split(',').any(|it| it == controller) {
+            let tree = root.join("sys/fs/cgroup").join(if is_version_2 { "" } else { controller });
+            let ancestors = Path::new(path.trim_start_matches('/')).ancestors();
+            all.extend(ancestors.map(|group| (tree.join(group), is_version_2)));
+        }
+    }
+    all
 }
 
 /// Above `memory.max` the kernel kills the process. Above `memory.high` it throttles the process so
@@ -56,8 +83,8 @@ fn parse(limit: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The limit found in a fake file system with this `/proc/self/cgroup` and these cgroup files.
-    fn limit(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
+    /// A fake file system with this `/proc/self/cgroup` and these cgroup files.
+    fn system(groups: &str, files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().expect("a directory");
         let write = |path: &str, text: &str| {
             let path = root.path().join(path);
@@ -68,7 +95,25 @@ mod tests {
         for (path, text) in files {
             write(&format!("sys/fs/cgroup/{path}"), text);
         }
-        limit_below(root.path())
+        root
+    }
+
+    fn limit(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
+        limit_below(system(groups, files).path())
+    }
+
+    #[test]
+    fn every_cpu_limit_above_the_process_is_counted() {
+        let (stat, free) = ("nr_periods 9\nnr_throttled 4\n", "nr_periods 0\nnr_throttled 0\n");
+        for (groups, files) in [
+            ("0::/a/b\n", [("a/cpu.stat", stat), ("a/b/cpu.stat", "usage_usec 1\n")]),
+            ("0::/\n", [("cpu.stat", stat), ("other/cpu.stat", stat)]),
+            ("3:cpu,cpuacct:/a\n2:cpuset:/a\n", [("cpu/a/cpu.stat", stat), ("cpu/cpu.stat", free)]),
+        ] {
+            let found = periods_below(system(groups, &files).path());
+            let found = Vec::from_iter(found.into_iter().map(|it| it.1));
+            assert_eq!(found, [CpuPeriods { all: 9, throttled: 4 }], "{groups}");
+        }
     }
 
     #[test]
