@@ -39,7 +39,7 @@ func killForQuorate(members ...*harness.Member) {
 func awaitWarning(t *testing.T, m *harness.Member, text string) {
 	t.Helper()
 	expect.Eventually(t, "doctor reports "+text, func() bool {
-		doctor := exec.Command(fixture.BinaryOf(t, harness.Ours), "ctl", "--endpoints", m.Endpoint(), "doctor")
+		doctor := exec.Command(fixture.BinaryOf(t, harness.Ours), "ctl", "--endpoints", m.Endpoint(), "doctor", "--details")
 		out, err := doctor.CombinedOutput()
 		return err != nil && strings.Contains(strings.Join(strings.Fields(string(out)), " "), text)
 	})

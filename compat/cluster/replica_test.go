@@ -173,7 +173,7 @@ func TestReplicaWithSmallQuotaStopsOnlyItsOwnWrites(t *testing.T) {
 func awaitFinding(t *testing.T, m *harness.Member, text string) {
 	t.Helper()
 	expect.Eventually(t, "doctor reports "+text, func() bool {
-		output, _ := runShell(t, "", "quorate ctl doctor --endpoints "+m.Endpoint())
+		output, _ := runShell(t, "", "quorate ctl doctor --details --endpoints "+m.Endpoint())
 		return strings.Contains(output, text)
 	})
 }

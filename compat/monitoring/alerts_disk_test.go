@@ -26,7 +26,7 @@ func alertSmallDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(tools.Ours, "ctl", "--endpoints", m.Endpoint(), "cluster", "status").CombinedOutput()
+	out, err := exec.Command(tools.Ours, "ctl", "--endpoints", m.Endpoint(), "cluster", "status", "--details").CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "MiB are free for its data directory") {
 		t.Errorf("cluster status: %v\n%s", err, out)
 	}

@@ -28,8 +28,9 @@ func doctorLostMember(d *doctorCase) {
 	d.Settle()
 	lost.Kill()
 	found := d.allFind("unreachable", name, "member remove")
-	d.paste(d.printed("member remove", "doctor"))
-	d.paste(d.printed("the same data was not checked", "cluster", "status"))
+	d.paste(d.printed("Start it", "doctor"))
+	d.paste(d.printed("member remove", "doctor", "--details"))
+	d.paste(d.printed("Checks not made", "cluster", "status"))
 	if len(d.files("ran*")) > 0 || len(expect.ResultOf(d.ClientOf(d.Members[0]).MemberList(d.t.Context()))(d.t).Members) != 3 {
 		d.t.Fatal("pasting the whole output has run a name or a last resort")
 	}

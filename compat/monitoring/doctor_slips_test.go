@@ -45,7 +45,7 @@ func doctorPasted(d *doctorCase) {
 	d.fill("/app/", 8, 2500)
 	found := d.finds("no-space", "--physical")
 	save := found.Remedy[slices.IndexFunc(found.Remedy, mentions("Save the data"))]
-	text := d.printed("--physical", "doctor") + strings.Join(save.Commands, "\n")
+	text := d.printed("--physical", "doctor", "--details") + strings.Join(save.Commands, "\n")
 	d.paste(strings.ReplaceAll(text, "saved-", "missing/saved-"))
 	expect.Succeeds(d.t)(d.Client().Get(d.t.Context(), "/other/key", clientv3.WithRev(2)))
 	d.follow(found)

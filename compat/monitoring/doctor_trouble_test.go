@@ -83,7 +83,7 @@ func (d *doctorCase) hasNoRecentTrouble() {
 	})
 	for _, f := range report.recent {
 		// A busy machine does delay processes, heartbeats and probes.
-		isSlow := f.Kind == "recent-slowness" || strings.Contains(f.Summary, "or stalls") || strings.Contains(f.Summary, "no CPU time")
+		isSlow := f.Kind == "recent-slowness" || strings.Contains(f.Summary, "or stalls") || strings.Contains(f.Summary, "CPU time")
 		harness.TimingIf(d.t, isSlow).Errorf("a healthy cluster has recent trouble: %v", f)
 	}
 }
@@ -159,7 +159,7 @@ func TestDoctorRecallsADiskStall(t *testing.T) {
 			d.must(disk.SetSyncTime(0))
 			d.awaitHealth()
 			d.recalls("cluster status", "recent-disk", "disk of m1 has had stalls", evidence)
-			if text := d.printed("there was recent trouble", "doctor"); strings.Contains(text, "Nothing needs action") {
+			if text := d.printed("has had stalls", "doctor"); strings.Contains(text, "Nothing needs action") {
 				t.Errorf("doctor calls the cluster healthy:\n%s", text)
 			}
 		})
@@ -359,7 +359,7 @@ func TestOnlyRootReadsRecentTrouble(t *testing.T) {
 	}
 	bundle := filepath.Join(t.TempDir(), "bundle.tar.gz")
 	d.report("doctor", "--bundle="+bundle)
-	text := d.printed("PRIVATE", "doctor")
+	text := d.printed("PRIVATE", "doctor", "--details") + d.printed("invalid authentication", "doctor")
 	if d.paste(text); len(d.files("ran")) > 0 || strings.Contains(text, "\x1b") {
 		t.Errorf("the user name is not only text:\n%s", text)
 	}
@@ -379,7 +379,7 @@ func TestOnlyRootReadsRecentTrouble(t *testing.T) {
 		{"bob's overview", overview(other, "bob"), "needs the role root"},
 		{"the peer port", body(expect.ResultOf(http.Get(other.PeerURL() + "/members/state"))(t)), "checks no certificates"},
 		{"the bundle", string(expect.ResultOf(d.command("tar", "-xzOf", bundle).Output())(t)), "has no logs"},
-		{"bob's doctor", d.printed("needs the role root", "doctor"), "could not be seen"},
+		{"bob's doctor", d.printed("needs the role root", "doctor", "--details"), "could not be seen"},
 	} {
 		if strings.Contains(c.text, "PRIVATE") || !strings.Contains(c.text, c.reason) {
 			t.Errorf("%s has the record, or lacks the reason %q:\n%s", c.reader, c.reason, c.text)

@@ -8,7 +8,7 @@ const SOURCES: &str = "crates/server/src/";
 /// The modules without a folder are at the top of the crate.
 const LAYERS: [(&str, &str); 11] = [
     ("settings", "capacities data_dir notices refusal start_error reload"),
-    ("resources", "periodic pool memory certificates disk_space"),
+    ("resources", "periodic pool memory certificates cpu disk_space"),
     ("state", "damage diverged members core feed newest_view status"),
     ("access", "rejections auth audit limits"),
     ("features", "backup future_watch native corruption top overview_state rehearsal exit_report"),

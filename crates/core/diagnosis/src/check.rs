@@ -35,6 +35,40 @@ pub(crate) struct Problem {
     pub(crate) summary: String,
     pub(crate) evidence: Vec<String>,
     pub(crate) remedy: Remedy,
+    /// The main evidence.
+    pub(crate) cause: String,
+    /// Its name among causes and symptoms. That is its kind, unless the kind is too broad.
+    pub(crate) topic: &'static str,
+    /// The IDs of the members that it is about. Empty if it is about the whole cluster.
+    pub(crate) members: Vec<u64>,
+    /// Whether it may be going on.
+    pub(crate) is_current: bool,
+}
+
+impl Problem {
+    /// A current problem of the whole cluster, whose first evidence is the main one.
+    pub(crate) fn new(
+        severity: Severity,
+        kind: &'static str,
+        summary: impl Into<String>,
+        evidence: impl IntoIterator<Item = String>,
+        remedy: Remedy,
+    ) -> Self {
+        let (summary, evidence) = (summary.into(), Vec::from_iter(evidence));
+        let (cause, members) = (evidence.first().cloned().unwrap_or_default(), Vec::new());
+        let (topic, is_current) = (kind, true);
+        Self { severity, kind, summary, evidence, remedy, cause, topic, members, is_current }
+    }
+
+    pub(crate) fn about(self, members: &[&Observed]) -> Self {
+        Self { members: members.iter().map(|it| it.member.id).collect(), ..self }
+    }
+}
+
+impl From<Problem> for Outcome {
+    fn from(problem: Problem) -> Self {
+        Ok(Verdict::Failed(problem))
+    }
 }
 
 /// How urgent a problem is, the worst first.
@@ -76,8 +110,7 @@ pub(crate) fn fail(
     evidence: impl IntoIterator<Item = String>,
     remedy: Remedy,
 ) -> Outcome {
-    let (summary, evidence) = (summary.into(), evidence.into_iter().collect());
-    Ok(Verdict::Failed(Problem { severity, kind, summary, evidence, remedy }))
+    Problem::new(severity, kind, summary, evidence, remedy).into()
 }
 
 /// The outcome of a check that has found nothing. It has passed only if it knew all members, and

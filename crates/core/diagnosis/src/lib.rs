@@ -11,12 +11,14 @@
 //! 2. A check ends as passed, failed, or not checked with a reason (`check`).
 //! 3. A command that discards data is in one step with those that save the data (`remedy`).
 //! 4. Text from a member reaches a finding only escaped, and a command only quoted.
+//! 5. Every finding belongs to exactly one incident (`incident`).
 //!
 //! *Absent.* Sockets and clocks.
 
 mod action;
 pub mod backup;
 mod check;
+mod incident;
 pub mod metrics;
 mod observed;
 mod observer;
@@ -31,11 +33,12 @@ mod tests;
 pub mod text;
 
 pub use check::{NotChecked, is_recent_trouble, needs_action};
+pub use incident::{Incident, incidents};
 pub use observed::{
     Certificate, Contents, Inspection, Observed, PeerCertificate, PeerPort, Recheck, clock_offset,
     withheld_trouble,
 };
 pub use observer::Observer;
-pub use rules::{REHEARSAL, diagnose};
+pub use rules::{REHEARSAL, THROTTLED, diagnose};
 pub use silence::Silence;
 pub use summary::{Condition, Summary};

@@ -60,14 +60,15 @@ pub(crate) const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds"
 /// Quorate's gauge of the latest round-trip time.
 const LATEST_ROUND_TRIP: &str = "quorate_peer_round_trip_seconds";
 
-/// The counters that stand in for a record of recent trouble, with what they count.
-pub(crate) const FAILURES: [(&str, &str); 6] = [
-    ("etcd_server_proposals_failed_total", "failed proposals"),
-    ("etcd_server_heartbeat_send_failures_total", "late heartbeats"),
-    ("etcd_server_slow_apply_total", "requests that were slow to apply"),
-    ("etcd_server_slow_read_indexes_total", "reads that waited long for the leader"),
-    ("etcd_server_read_indexes_failed_total", "reads that got no answer from the leader"),
-    ("etcd_network_disconnected_peers_total", "lost connections to peers"),
+/// The counters that stand in for a record of recent trouble, with what they count, and whether
+/// an election raises them by one for each waiting request.
+pub(crate) const FAILURES: [(&str, &str, bool); 6] = [
+    ("etcd_server_proposals_failed_total", "failed proposals", true),
+    ("etcd_server_heartbeat_send_failures_total", "late heartbeats", false),
+    ("etcd_server_slow_apply_total", "requests that were slow to apply", false),
+    ("etcd_server_slow_read_indexes_total", "reads that waited long for the leader", true),
+    ("etcd_server_read_indexes_failed_total", "reads that got no answer from the leader", true),
+    ("etcd_network_disconnected_peers_total", "lost connections to peers", false),
 ];
 
 /// The codes of [`HANDLED`] that point to a client or a setting, with their usual causes.
@@ -109,7 +110,7 @@ fn is_selected(line: &str) -> bool {
     if line.contains("_bucket{") {
         return line.starts_with(WAL_SYNC) || line.starts_with(COMMIT);
     }
-    SELECTED.iter().chain(FAILURES.iter().map(|(name, _)| name)).any(|name| line.starts_with(name))
+    SELECTED.iter().chain(FAILURES.iter().map(|(name, ..)| name)).any(|name| line.starts_with(name))
 }
 
 /// Failed maintenance calls do not count, because a diagnosis causes some itself.

@@ -6,7 +6,8 @@ use super::history::OTHER_HISTORY;
 use super::network::is_connected;
 use crate::check::Severity::{Advice, Critical, Warning};
 use crate::check::Verdict::Passed;
-use crate::check::{NotChecked, Outcome, fail, pass_if_all};
+use crate::check::{NotChecked, Outcome, Problem, fail, pass_if_all};
+use crate::incident::GONE;
 use crate::metrics::STARTED;
 use crate::remedy::{IN_THE_FILE, JOIN_SETTINGS, Majority, Remedy};
 use crate::text::{age, names, safe};
@@ -93,6 +94,15 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
     let (meaning, step) = silence.map(|it| it.explain(is_peer_port)).unzip();
     let mut evidence = vec![safe(member.error.as_deref().unwrap_or("It did not answer."))];
     evidence.extend(meaning.map(str::to_owned));
+    let is_down = matches!(silence, Some(Silence::Refused | Silence::NoRoute | Silence::NoAddress));
+    let url = evidence[0].split_once(": ").map(|it| it.0).filter(|it| !it.contains(' '));
+    // Any other error says more than its meaning does.
+    let cause = match (url, meaning) {
+        (Some(url), Some(meaning)) if is_down => format!("{url}: {meaning}"),
+        (None, Some(meaning)) if is_down => meaning.to_owned(),
+        (_, Some(meaning)) => format!("{meaning} The error: {}", evidence[0]),
+        (_, None) => evidence[0].clone(),
+    };
     let connected = cluster.select(&|it| is_connected(&it.metrics, member));
     if !connected.is_empty() {
         evidence.push(format!("It still has a peer connection to {}.", names(&connected)));
@@ -105,14 +115,14 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
         remedy = remedy.step(ASK_LOCALLY);
     }
     // A member that runs, or is out of reach only from here, has not lost its data.
-    let is_gone = matches!(silence, Some(Silence::Refused | Silence::NoRoute | Silence::NoAddress))
-        && connected.is_empty()
-        && !member.is_reachable;
+    let is_gone = is_down && connected.is_empty() && !member.is_reachable;
     if is_gone && let Some(majority) = Majority::without(cluster, member, Observed::has_metrics) {
         let saved = remedy.last_resort("Continue only if its data is lost.").save(cluster);
         remedy = saved.replace(&majority, false);
     }
-    fail(Warning, "unreachable", format!("{name} {problem}."), evidence, remedy)
+    let found =
+        Problem::new(Warning, "unreachable", format!("{name} {problem}."), evidence, remedy);
+    Problem { cause, topic: if is_down { GONE } else { found.topic }, ..found }.into()
 }
 
 /// Whether another member reports another history at a peer URL of `member`.

@@ -27,10 +27,11 @@ use crate::backup::Backup;
 use crate::check::Severity::Advice;
 use crate::check::{NotChecked, Outcome, Problem, Verdict, explain, group};
 use crate::metrics::has_replica_flag;
-use crate::{Observed, Summary, needs_action, record};
+use crate::{Observed, Summary, incident, needs_action, record};
 
 pub use rehearsal::REHEARSAL;
 pub(crate) use space::QUOTA_WARNING;
+pub use trouble::THROTTLED;
 
 enum Rule {
     /// It has one outcome.
@@ -116,8 +117,9 @@ pub fn diagnose(cluster: &Summary) -> Diagnosis {
     }
     problems.sort_by_key(|it| it.severity);
     withhold_commands(cluster, &mut problems);
-    let also_logged = trouble::complete(cluster, &mut problems);
-    let findings = Vec::from_iter(problems.into_iter().map(finding));
+    let roots = incident::roots(&problems);
+    let mut findings = Vec::from_iter(problems.into_iter().zip(roots).map(finding));
+    quote_recorded_cause(&mut findings);
     let gaps = checks.iter().filter(|it| !it.reason.is_empty()).map(|it| (&it.reason, &*it.name));
     let line = |(reason, names): (_, Vec<_>)| format!("{} ({reason})", names.join(", "));
     let unchecked = Vec::from_iter(group(gaps).into_iter().map(line));
@@ -126,7 +128,7 @@ pub fn diagnose(cluster: &Summary) -> Diagnosis {
         findings,
         unchecked,
         checks,
-        also_logged,
+        also_logged: trouble::also_logged(cluster),
         differences: record::harmless_differences(cluster),
         voters: cluster.voters as i64,
         healthy_voters: cluster.healthy_voters as i64,
@@ -150,8 +152,11 @@ fn run(cluster: &Summary, rule: &Rule) -> (Vec<Problem>, Option<NotChecked>) {
         Cluster(check) => note(check(cluster)),
         Many(check) => check(cluster).into_iter().filter_map(note).reduce(|first, _| first),
         Each(check) => {
-            let gaps =
-                cluster.members.iter().filter_map(|it| Some((note(check(cluster, it))?, it)));
+            let outcome = |member| match check(cluster, member)? {
+                Verdict::Failed(problem) => problem.about(&[member]).into(),
+                Verdict::Passed => Ok(Verdict::Passed),
+            };
+            let gaps = cluster.members.iter().filter_map(|it| Some((note(outcome(it))?, it)));
             let gap = explain(gaps);
             cluster.require_list().err().or(gap)
         }
@@ -172,9 +177,20 @@ fn withhold_commands(cluster: &Summary, problems: &mut [Problem]) {
     }
 }
 
-fn finding(Problem { severity, kind, summary, evidence, remedy }: Problem) -> Finding {
-    let (kind, severity) = (kind.to_owned(), severity.name().to_owned());
-    Finding { kind, severity, summary, evidence, remedy: remedy.into_steps() }
+fn finding((problem, root): (Problem, usize)) -> Finding {
+    let Problem { severity, kind, summary, evidence, remedy, cause, .. } = problem;
+    let (kind, severity, root) = (kind.to_owned(), severity.name().to_owned(), root as i64);
+    Finding { kind, severity, summary, evidence, remedy: remedy.into_steps(), root, cause }
+}
+
+/// A script may read only the first finding, so its evidence has a cause from the records too.
+fn quote_recorded_cause(findings: &mut [Finding]) {
+    let Some(first) = findings.first().filter(|it| needs_action(it)) else { return };
+    let root = findings[first.root as usize].clone();
+    if crate::is_recent_trouble(&root) {
+        let lead = format!("Possible cause, from the records below: {}", root.summary);
+        findings[0].evidence.extend([lead].into_iter().chain(root.evidence.into_iter().take(1)));
+    }
 }
 
 fn title(cluster: &Summary, findings: &[Finding], unchecked: &[String]) -> &'static str {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::check::Severity::{Critical, Warning};
-use crate::check::{Outcome, fail, pass_if_all};
+use crate::check::{Outcome, Problem, fail, pass_if_all};
 use crate::metrics::{Page, ROUND_TRIPS, round_trips, samples};
 use crate::observed::NO_METRICS;
 use crate::remedy::Remedy;
@@ -27,8 +27,8 @@ pub(super) fn is_connected(page: &Page, peer: &Observed) -> bool {
 /// Describes the fault that two members have with each other, if there is one.
 type PairCheck = fn(&Observed, &Observed) -> Option<String>;
 
-/// The names of the members that are in most faulty pairs, and the faults. `None` without any.
-fn check_pairs(cluster: &Summary, check: PairCheck) -> Option<(String, Vec<String>)> {
+/// The members that are in most faulty pairs, and the faults. `None` without any.
+fn check_pairs(cluster: &Summary, check: PairCheck) -> Option<(Vec<&Observed>, Vec<String>)> {
     let members = cluster.select(&Observed::has_metrics);
     let (mut evidence, mut ids) = (Vec::new(), Vec::new());
     for (index, a) in members.iter().enumerate() {
@@ -41,7 +41,7 @@ fn check_pairs(cluster: &Summary, check: PairCheck) -> Option<(String, Vec<Strin
     }
     let faults = |it: &Observed| ids.iter().filter(|id| **id == it.member.id).count();
     let most = cluster.members.iter().map(faults).max().filter(|most| *most > 0)?;
-    Some((names(&cluster.select(&|it| faults(it) == most)), evidence))
+    Some((cluster.select(&|it| faults(it) == most), evidence))
 }
 
 /// Whether `a` had no connection to another running member in both readings.
@@ -59,7 +59,7 @@ pub(super) fn cut(cluster: &Summary) -> Outcome {
             format!("{a} has no connection to {b}{urls}, although both are running.")
         })
     };
-    let Some((names, evidence)) = check_pairs(cluster, check) else {
+    let Some((members, evidence)) = check_pairs(cluster, check) else {
         return pass_if_all(cluster, Observed::readings);
     };
     let remedy = Remedy::new(
@@ -67,7 +67,8 @@ pub(super) fn cut(cluster: &Summary) -> Outcome {
          both directions. Check DNS and the peer certificates; the members' logs have the error.",
     );
     let severity = if cluster.has_quorum { Warning } else { Critical };
-    fail(severity, "link-down", format!("Peer links of {names} are down."), evidence, remedy)
+    let summary = format!("Peer links of {} are down.", names(&members));
+    Problem::new(severity, "link-down", summary, evidence, remedy).about(&members).into()
 }
 
 pub(super) fn slow(cluster: &Summary) -> Outcome {
@@ -89,7 +90,7 @@ pub(super) fn slow(cluster: &Summary) -> Outcome {
         let (a, b, millis) = (a.name(), b.name(), least.time.as_millis());
         Some(format!("A round trip between {a} and {b} takes {millis} ms{note}."))
     };
-    let Some((names, evidence)) = check_pairs(cluster, check) else {
+    let Some((members, evidence)) = check_pairs(cluster, check) else {
         return pass_if_all(cluster, |it| {
             Ok(round_trips(it.readings()?.0).pop().ok_or("none has been measured yet")?)
         });
@@ -98,7 +99,8 @@ pub(super) fn slow(cluster: &Summary) -> Outcome {
     if cluster.members.iter().any(|it| it.has_metrics() && !it.is_quorate) {
         remedy = remedy.step("etcd's average falls slowly. Restart the named member to reset it.");
     }
-    fail(Warning, "link-slow", format!("Peer links of {names} are slow."), evidence, remedy)
+    let summary = format!("Peer links of {} are slow.", names(&members));
+    Problem::new(Warning, "link-slow", summary, evidence, remedy).about(&members).into()
 }
 
 pub(super) fn clocks(cluster: &Summary) -> Outcome {
@@ -109,10 +111,10 @@ pub(super) fn clocks(cluster: &Summary) -> Outcome {
             format!("{} is at least {time} ahead of {}.", a.name(), b.name())
         })
     };
-    let Some((names, evidence)) = check_pairs(cluster, check) else {
+    let Some((members, evidence)) = check_pairs(cluster, check) else {
         return pass_if_all(cluster, |it| it.page().and(it.clock.ok_or(NO_METRICS.into())));
     };
-    let summary = format!("The time on {names} differs from that of other members.");
+    let summary = format!("The time on {} differs from that of other members.", names(&members));
     let step = "Synchronize the clocks with NTP. Tokens and certificates depend on the time.";
     fail(Warning, "clock", summary, evidence, Remedy::new(step))
 }

@@ -2,7 +2,7 @@
 
 use crate::check::Severity::{Advice, Critical, Warning};
 use crate::check::Verdict::Passed;
-use crate::check::{NotChecked, Outcome, fail, pass_if_all};
+use crate::check::{NotChecked, Outcome, Problem, fail, pass_if_all};
 use crate::record::compare;
 use crate::remedy::{IN_THE_FILE, Remedy};
 use crate::settings::{FORCE_NEW_CLUSTER, HAS_PEER_CLIENT_CERT, VERIFIES_PEERS};
@@ -38,8 +38,9 @@ pub(super) fn files(cluster: &Summary) -> Outcome {
 /// Open connections outlast a change of certificates, names or firewalls. A Quorate member tries a
 /// new connection when it is asked. etcd cannot be asked, so its certificate is examined instead.
 pub(super) fn connections(cluster: &Summary) -> Outcome {
-    let mut evidence = Vec::new();
+    let (mut evidence, mut targets) = (Vec::new(), Vec::new());
     for to in cluster.answering() {
+        let known = evidence.len();
         for from in &cluster.members {
             let attempt = to.new_connections.get(&from.member.id);
             if let Some(failed) = attempt.filter(|it| !it.error.is_empty() && !it.has_timed_out) {
@@ -49,6 +50,7 @@ pub(super) fn connections(cluster: &Summary) -> Outcome {
         }
         let describe = |flaw| format!("The peer certificate of {} {flaw}.", to.name());
         evidence.extend(flaw(cluster, to).map(describe));
+        targets.extend((evidence.len() > known).then_some(to));
     }
     let doubts = doubts(cluster);
     let (severity, summary) = match (&evidence[..], &doubts[..]) {
@@ -69,7 +71,7 @@ pub(super) fn connections(cluster: &Summary) -> Outcome {
                     restart, but etcd loads CAs only when it starts.";
         remedy = remedy.everywhere(cluster, step, []);
     }
-    fail(severity, "peer-connection", summary, evidence, remedy)
+    Problem::new(severity, "peer-connection", summary, evidence, remedy).about(&targets).into()
 }
 
 /// What is right or wrong depending on files and variables that etcd does not show.

@@ -3,7 +3,7 @@
 use crate::action::Action;
 use crate::check::Severity::{Advice, Critical, Warning};
 use crate::check::Verdict::Passed;
-use crate::check::{NotChecked, Outcome, fail, pass_if_all};
+use crate::check::{NotChecked, Outcome, Problem, fail, pass_if_all};
 use crate::metrics::STARTED;
 use crate::record::{compare, key_count};
 use crate::remedy::{IN_THE_FILE, Remedy};
@@ -79,14 +79,16 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
         let step = "To keep history from filling the quota, set --auto-compaction-when-full.";
         remedy = remedy.everywhere(cluster, &format!("{step} {IN_THE_FILE}"), []);
     }
+    let cause = Vec::from_iter([sizes(member), history(member)].into_iter().flatten()).join(" ");
     if !alarmed.is_empty() {
         let summary = "The database has reached its quota, so the cluster rejects writes.";
-        return fail(Critical, "no-space", summary, evidence, remedy);
+        let found = Problem::new(Critical, "no-space", summary, evidence, remedy);
+        return Problem { cause, ..found }.into();
     }
     let severity = if fraction > QUOTA_CRITICAL { Critical } else { Warning };
     let percent = fraction * 100.0;
     let summary = format!("The database takes {percent:.0}% of its quota, at which writes stop.");
-    fail(severity, "quota", summary, evidence, remedy)
+    Problem { cause, ..Problem::new(severity, "quota", summary, evidence, remedy) }.into()
 }
 
 /// Near the quota, the remedy of [`quota`] includes those of the other checks.

@@ -934,6 +934,8 @@ pub static QUORATE_V1_FINDING: Message = Message {
     Field { number: 3, name: "summary", json_name: "summary", kind: Kind::String, is_repeated: false, oneof: None },
     Field { number: 4, name: "evidence", json_name: "evidence", kind: Kind::String, is_repeated: true, oneof: None },
     Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::Message(&QUORATE_V1_REMEDYSTEP), is_repeated: true, oneof: None },
+    Field { number: 6, name: "root", json_name: "root", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "cause", json_name: "cause", kind: Kind::String, is_repeated: false, oneof: None },
 ] };
 /// `quorate.v1.HistoryReport`.
 pub static QUORATE_V1_HISTORYREPORT: Message = Message {

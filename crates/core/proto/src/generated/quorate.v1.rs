@@ -535,6 +535,10 @@ pub struct Finding {
     pub evidence: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "5")]
     pub remedy: ::prost::alloc::vec::Vec<RemedyStep>,
+    #[prost(int64, tag = "6")]
+    pub root: i64,
+    #[prost(string, tag = "7")]
+    pub cause: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RemedyStep {

@@ -1,16 +1,23 @@
 //! Prints findings, with commands that connect in the same way as the running one.
 //!
 //! *Invariants.* No password or token is printed. A shell that gets the whole text runs no stored
-//! text and no last resort, and stops each step at its first failure.
+//! text and no last resort, and stops each step at its first failure. Only the details have a
+//! command that discards data.
 
 use cli::command::Call;
 use cli::failure::{self, Failure, Outcome};
+use cli::flag::Flag;
 use cli::output::Format;
 use diagnosis::text::{comment, inert, shell_word};
 use proto::quorate::v1::{Check, Diagnosis, Finding, RemedyCommand, RemedyStep};
 use serde_json::{Value, json};
 
 use crate::global::{Credentials, Settings, variable};
+
+pub(crate) const DETAILS: Flag = Flag::bool(
+    "details",
+    "Print every finding with its evidence and all steps, and the checks that were not made",
+);
 
 /// The flags that a printed command inherits, if they were given.
 const INHERITED: [&str; 6] =
@@ -25,6 +32,8 @@ pub(crate) struct Invocation {
     flags: Vec<(&'static str, String)>,
     /// Whether the user logs in, and not as `root`.
     may_lack_root: bool,
+    /// Whether the user wants only the incidents.
+    pub(super) is_brief: bool,
 }
 
 impl Invocation {
@@ -48,7 +57,8 @@ impl Invocation {
             Some(Credentials::Password { user, .. }) => user != "root",
             other => other.is_some() || !call.values.show("cert").is_empty(),
         };
-        Self { tool, endpoints: settings.endpoints.join(","), flags, may_lack_root }
+        let is_brief = !call.values.bool(DETAILS.name);
+        Self { tool, endpoints: settings.endpoints.join(","), flags, may_lack_root, is_brief }
     }
 
     /// The commands of a step as one, with `space` after each `&&`.
@@ -93,20 +103,53 @@ pub(crate) fn is_json(call: &Call, command: &str) -> Outcome<bool> {
     }
 }
 
+/// Renders the incidents, or with `--details` all that is known.
+pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
+    if invocation.is_brief { brief(diagnosis, invocation) } else { details(diagnosis, invocation) }
+}
+
+fn headline(Finding { severity, summary, kind, .. }: &Finding) -> String {
+    format!("{}: {} [{kind}]\n", severity.to_uppercase(), inert(summary))
+}
+
+fn prose(line: impl AsRef<str>) -> String {
+    format!("  {}\n", comment(line.as_ref()))
+}
+
+/// Renders each incident with its cause and its first step. Advice that follows another incident
+/// gets only its headline.
+fn brief(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
+    let (mut text, mut steps) = (String::new(), Vec::new());
+    for (index, incident) in diagnosis::incidents(diagnosis).into_iter().enumerate() {
+        text += &headline(incident.headline);
+        if index == 0 || diagnosis::needs_action(incident.headline) {
+            text.extend(Some(incident.cause).filter(|it| !it.is_empty()).map(prose));
+            if let Some(step) = incident.step.filter(|it| !steps.contains(it)) {
+                text += &prose(format!("Next: {}", step.text));
+                // A command that discards data is always in a chain with those that save it.
+                if let [command] = &step.commands[..] {
+                    text += &format!("       {}\n", invocation.line(command));
+                }
+                steps.push(step);
+            }
+        }
+        text.push('\n');
+    }
+    text
+}
+
 /// Renders each finding as a paragraph, then other logged messages, differences, and what was not
 /// checked.
-pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
-    let prose = |line: &String| format!("  {}\n", comment(line));
+fn details(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
     let mut text = String::new();
     for finding in &diagnosis.findings {
-        let Finding { severity, summary, kind, .. } = finding;
-        text += &format!("{}: {} [{kind}]\n", severity.to_uppercase(), inert(summary));
+        text += &headline(finding);
         text.extend(finding.evidence.iter().map(prose));
         if invocation.may_lack_root && finding.remedy.iter().any(|it| !it.commands.is_empty()) {
-            text += &prose(&"With authentication, the commands need the role root.".to_owned());
+            text += &prose("With authentication, the commands need the role root.");
         }
         for (number, step) in (1..).zip(&finding.remedy) {
-            text += &prose(&format!("{number}. {}", step.text));
+            text += &prose(format!("{number}. {}", step.text));
             // A last resort has one line, so that it cannot be enabled without its saves.
             let (mark, space) = if step.is_last_resort { ("# ", " ") } else { ("", "\n       ") };
             text.extend(invocation.chain(step, space).map(|it| format!("       {mark}{it}\n")));
@@ -143,9 +186,14 @@ pub(crate) fn json(diagnosis: &Diagnosis, invocation: &Invocation) -> Value {
             "kind": finding.kind,
             "severity": finding.severity,
             "summary": finding.summary,
+            "root": finding.root,
+            "cause": finding.cause,
             "evidence": finding.evidence,
             "remedy": finding.remedy.iter().map(step).collect::<Value>(),
         })
     };
     diagnosis.findings.iter().map(finding).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,7 @@
 
 use diagnosis::backup::Backup;
 use diagnosis::metrics::{self, Latency};
-use diagnosis::text::{inert, safe};
+use diagnosis::text::{comment, inert, safe};
 use diagnosis::{Observed, Summary};
 use proto::quorate::v1::Diagnosis;
 use serde_json::{Value, json};
@@ -35,20 +35,30 @@ pub(crate) fn table(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoc
     if let Some(backup) = backup(summary) {
         lines.extend(backup.lines().into_iter().chain(backup.problem_lines()));
     }
-    let mut verdict = verdict(summary);
-    if !summary.alarms.is_empty() {
-        verdict += " An alarm is active, so writes are rejected.";
-    }
-    if diagnosis.checks.iter().any(|it| it.name == "data" && it.result == "not-checked") {
-        verdict += " Whether the members have the same data was not checked.";
-    } else if !diagnosis.unchecked.is_empty() {
-        verdict += " Some checks were not made.";
-    }
-    if diagnosis.findings.iter().any(diagnosis::is_recent_trouble) {
-        verdict += " There was recent trouble.";
-    }
-    lines.push(findings::text(diagnosis, invocation) + &verdict);
+    lines.push(report(summary, diagnosis, invocation));
     format!("{}{}\n", cli::table::table(&HEADINGS, &rows), lines.join("\n"))
+}
+
+/// Renders the findings, and one line with the verdict.
+pub(crate) fn report(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invocation) -> String {
+    let mut text = findings::text(diagnosis, invocation);
+    if let Some(error) = summary.inspection.list_error.as_ref().filter(|_| invocation.is_brief) {
+        text += &format!("{}\n", comment(&safe(error)));
+    }
+    text += &verdict(summary);
+    if !summary.alarms.is_empty() {
+        text += " An alarm is active, so writes are rejected.";
+    }
+    let gaps = diagnosis.checks.iter().filter(|it| !it.reason.is_empty()).count();
+    if gaps > 0 {
+        text += &format!(" Checks not made: {gaps} of {}.", diagnosis.checks.len());
+    } else if diagnosis.title == "Healthy" {
+        text += " Nothing needs action.";
+    }
+    if invocation.is_brief && (gaps > 0 || !diagnosis.findings.is_empty()) {
+        text += " For more, add --details.";
+    }
+    text
 }
 
 fn disk(probed: &Observed) -> Option<Latency> {
@@ -83,6 +93,12 @@ fn verdict(summary: &Summary) -> String {
     if !summary.splits().is_empty() {
         return "Several clusters answer, so it is unknown how many members may fail.".into();
     }
+    if summary.members.iter().all(|it| it.status.is_none()) {
+        return "The cluster could not be examined.".into();
+    }
+    if summary.inspection.list_error.is_some() {
+        return "Without the member list, it is unknown how many members may fail.".into();
+    }
     if !summary.has_quorum {
         return format!(
             "No quorum: no member can commit an entry. It takes {quorum} of {voters} voters."
@@ -102,7 +118,8 @@ fn verdict(summary: &Summary) -> String {
         1 => "1 more member may fail.".to_owned(),
         count => format!("{count} more members may fail."),
     };
-    format!("The cluster has a quorum. Healthy voters: {healthy} of {voters}. {margin}")
+    let serves = if summary.alarms.is_empty() { " and serves requests" } else { "" };
+    format!("The cluster has a quorum{serves}. Healthy voters: {healthy} of {voters}. {margin}")
 }
 
 /// Renders one JSON object. Unknown values are `null`. IDs are hexadecimal strings, because many

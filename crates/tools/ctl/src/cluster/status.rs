@@ -5,7 +5,7 @@ use cli::failure::{self, Failure, Outcome};
 use cli::flag::{Flag, Kind};
 use cli::output::print;
 
-use super::findings::{self, Invocation};
+use super::findings::{self, DETAILS, Invocation};
 use super::render;
 use crate::collect;
 use crate::global::Settings;
@@ -30,7 +30,7 @@ pub(super) static STATUS: Command = Command {
            gRPC proxy or without permission), and 2 if the member list cannot be read.",
     example: "{tool} cluster status\n\
               {tool} cluster status -w json",
-    flags: &[METRICS_ENDPOINTS, PASSWORD_FILE],
+    flags: &[DETAILS, METRICS_ENDPOINTS, PASSWORD_FILE],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

@@ -22,7 +22,8 @@ use proto::quorate::v1::Diagnosis;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use crate::cluster::findings::{self, Invocation};
+use crate::cluster::findings::{self, DETAILS, Invocation};
+use crate::cluster::render;
 use crate::cluster::status::{self, METRICS_ENDPOINTS};
 use crate::collect::{self, TOO_SLOW, hashes, peer_ports};
 use crate::unattended::PASSWORD_FILE;
@@ -31,11 +32,12 @@ pub(crate) static DOCTOR: Command = Command {
     name: "doctor",
     short: "Find what is wrong with a cluster, and print how to fix it",
     long: "Find what is wrong with a Quorate or etcd cluster, and print how to fix it.\n\n\
-           The worst finding comes first. The command changes no data, needs no quorum, and\n\
-           says what it could not check. It takes up to twice --command-timeout.\n\
+           Each incident gets its cause and the next step, the worst first. The command changes\n\
+           no data, and needs no quorum. It takes up to twice --command-timeout.\n\
            The exit code is 0 if nothing needs action, 1 if something does, and 2 if the\n\
            member list cannot be read and the members' metrics show no cause.",
     example: "{tool} doctor\n\
+              {tool} doctor --details\n\
               {tool} doctor -w json\n\
               {tool} doctor --bundle report.tar.gz",
     group: Group::Maintenance,
@@ -46,6 +48,7 @@ pub(crate) static DOCTOR: Command = Command {
             "Also write a .tar.gz file for a bug report, without values or credentials",
         ),
         Flag::bool("bundle-key-names", "Include the name of the largest prefix in the bundle"),
+        DETAILS,
         METRICS_ENDPOINTS,
         PASSWORD_FILE,
         Flag::bool("skip-hashes", "Do not compare hashes, for which each member reads all data"),
@@ -97,7 +100,7 @@ async fn run(call: &mut Call) -> Outcome {
     let code = exit_code(&summary, &diagnosis);
     let output = match is_json {
         true => json(&summary, &diagnosis, &invocation, code),
-        false => text(&diagnosis, &invocation, code),
+        false => render::report(&summary, &diagnosis, &invocation) + "\n",
     };
     print(output.as_bytes())?;
     if let Some(file) = file {
@@ -115,29 +118,6 @@ fn exit_code(summary: &Summary, diagnosis: &Diagnosis) -> u8 {
         false if !has_answer || summary.inspection.list_error.is_some() => failure::BAD_CONNECTION,
         false => 0,
     }
-}
-
-fn text(diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {
-    let text = findings::text(diagnosis, invocation);
-    let gaps = diagnosis.checks.iter().filter(|it| !it.reason.is_empty()).count();
-    let Diagnosis { healthy_voters, voters, .. } = diagnosis;
-    let has_trouble = diagnosis.findings.iter().any(diagnosis::is_recent_trouble);
-    let trouble = if has_trouble { " now, but there was recent trouble" } else { "" };
-    let verdict = match diagnosis.findings.iter().filter(|it| needs_action(it)).count() {
-        _ if code == failure::BAD_CONNECTION => "The cluster could not be examined.".to_owned(),
-        0 if gaps > 0 => format!(
-            "Partly checked: {gaps} of {} checks could not be made. The others found no \
-             fault{trouble}.",
-            diagnosis.checks.len()
-        ),
-        0 if has_trouble => {
-            format!("No check fails{trouble}. The first advice is the most likely cause.")
-        }
-        0 => format!("Nothing needs action. Healthy voters: {healthy_voters} of {voters}."),
-        1 => "1 finding needs action.".to_owned(),
-        count => format!("{count} findings need action. The first may be the cause of others."),
-    };
-    format!("{text}{verdict}\n")
 }
 
 fn json(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {

@@ -4,12 +4,13 @@
 
 use std::time::Duration;
 
+use super::links::LOSSES_MAX;
 use super::{Item, Rank};
 use crate::metrics::{FAILED_CALLS, FAILURES, HANDLED, STARTED, samples};
 use crate::text::{age, names, safe};
 use crate::{Observed, Summary};
 
-/// One finding for all such members, if any counter is above zero.
+/// One finding for all such members, if a counter shows more than restarts would.
 pub(super) fn describe(cluster: &Summary) -> Option<Item> {
     let unseen = cluster.select(&|it| super::record(it).is_err() && it.page().is_ok());
     let (mut members, mut evidence, mut rank) = (Vec::new(), Vec::new(), Rank::Effect);
@@ -33,8 +34,11 @@ pub(super) fn describe(cluster: &Summary) -> Option<Item> {
         rank,
         kind: "recent-counters",
         summary: format!("The counters of {} show failures or delays.", names(&members)),
+        cause: evidence[0].clone(),
         evidence,
         steps: vec![step.to_owned()],
+        topic: if rank == Rank::Rejection { "failed-calls" } else { "recent-counters" },
+        members: members.iter().map(|it| it.member.id).collect(),
     })
 }
 
@@ -50,7 +54,7 @@ fn failed_calls(member: &Observed) -> Vec<String> {
 }
 
 fn failures(cluster: &Summary, member: &Observed) -> Vec<String> {
-    let describe = |(name, meaning): &(&str, &str)| {
+    let describe = |(name, meaning, is_election): &(&str, &str, bool)| {
         let all = samples(&member.metrics, name);
         let count: f64 = all.iter().map(|it| it.value).sum();
         let peers = cluster.select(&|peer| {
@@ -58,7 +62,10 @@ fn failures(cluster: &Summary, member: &Observed) -> Vec<String> {
             all.iter().any(|it| it.value > 0.0 && it.label("Remote") == id)
         });
         let peers = if peers.is_empty() { String::new() } else { format!(" ({})", names(&peers)) };
-        (count > 0.0).then(|| format!("{meaning}{peers}: {count}"))
+        // One restart of each member raises any counter a little, and that of an election a lot.
+        let is_high = !is_election && all.iter().any(|it| it.value >= LOSSES_MAX as f64);
+        let is_growing = member.increase(name).is_ok_and(|it| it > 0.0);
+        (is_high || is_growing).then(|| format!("{meaning}{peers}: {count}"))
     };
     FAILURES.iter().filter_map(describe).collect()
 }

@@ -16,12 +16,16 @@ const STALL_MS: i64 = 1_000;
 const SLOW_MS: i64 = 500;
 /// So are this many log syncs of over 100 ms. The database's syncs are larger, and may take that.
 const SLOW_COUNT_MIN: i64 = 5;
+/// Log syncs are regularly slow if at least this many have this mean.
+const REGULAR_COUNT_MIN: f64 = 10.0;
+const REGULAR_MS: f64 = 25.0;
 
 pub(super) fn describe(member: &Observed) -> Option<Item> {
-    let (rank, evidence) = match super::record(member) {
-        Ok(record) => recorded(record)?,
-        Err(_) => counted(member.page().ok()?)?,
+    let found = match super::record(member) {
+        Ok(record) => recorded(record),
+        Err(_) => counted(member.page().ok()?),
     };
+    let (rank, evidence) = found.or_else(|| Some((Rank::SlowDisk, vec![sluggish(member)?])))?;
     let what = if rank == Rank::SlowDisk { "slow syncs" } else { "stalls" };
     let step = "Look for other programs, snapshots or throttling on its volume at these times, and \
                 read the kernel's log. If it recurs, move the data to a faster disk of its own.";
@@ -29,8 +33,31 @@ pub(super) fn describe(member: &Observed) -> Option<Item> {
         rank,
         kind: "recent-disk",
         summary: format!("The disk of {} has had {what}.", member.name()),
+        cause: evidence.first().cloned().unwrap_or_default(),
         evidence,
         steps: vec![step.to_owned()],
+        topic: "recent-disk",
+        members: vec![member.member.id],
+    })
+}
+
+/// Describes log syncs that are regularly slow, between the two readings or else since the start.
+fn sluggish(member: &Observed) -> Option<String> {
+    let series = |page: &Page| {
+        let buckets = page.series(&format!("{WAL_SYNC}_bucket"), "le");
+        let (_, fast) = *buckets.iter().find(|(bound, _)| *bound == "0.016")?;
+        let number = |suffix| page.number(&format!("{WAL_SYNC}_{suffix}"));
+        Some([number("sum")?, number("count")?, fast])
+    };
+    let now = series(&member.metrics)?;
+    let since = |before: [f64; 3]| {
+        let [seconds, count, fast] = [0, 1, 2].map(|it| now[it] - before[it]);
+        (count >= REGULAR_COUNT_MIN).then_some((seconds * 1e3 / count, count, fast))
+    };
+    let (mean, count, fast) = series(&member.earlier).and_then(since).or(since([0.0; 3]))?;
+    // A few outliers raise the mean too, but leave most syncs fast.
+    (mean >= REGULAR_MS && fast <= count / 2.0).then(|| {
+        format!("The last {count} log syncs took {mean:.0} ms on average; up to 10 ms is normal.")
     })
 }
 

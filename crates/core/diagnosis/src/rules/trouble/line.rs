@@ -24,6 +24,9 @@ pub(super) enum Class {
     Cause,
 }
 
+/// The message with which a member reports that its CPU limit has throttled it.
+pub const THROTTLED: &str = "the process lacks CPU time, because its CPU limit throttles it";
+
 /// Parts of the messages that are no causes. A message of raft begins with the member's ID.
 const KNOWN: [(Class, &[&str]); 3] = [
     (
@@ -37,7 +40,10 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "--unsafe-no-fsync",
             "discovery token is ignored",
             // A member that shows its record has ended this wait.
-            "auto-join: waiting to found or join the cluster",
+            "waiting to found",
+            // Probes fail in every start. A lasting fault has a finding of its own.
+            "/health error",
+            "Health check error",
             // The slowest syncs have the same facts.
             "slow fdatasync",
         ],
@@ -52,6 +58,7 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "dropped internal Raft message since sending buffer",
             "failed to reach the peer URL",
             "failed to get version",
+            "failed to unmarshal response",
             "failed to get cluster response",
             "failed to get downgrade enabled status",
             "failed to find remote peer in cluster",
@@ -67,9 +74,8 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "apply request took too long",
             "leader failed to send out heartbeat on time",
             "stepped down to follower",
+            "repeated pre-vote lines",
             "another member reaches more voters",
-            "/health error",
-            "Health check error",
         ],
     ),
 ];
@@ -85,6 +91,9 @@ const PEERS: [&str; 4] = ["remote-peer-id", "peer-id", "remote-member-id", "remo
 /// The fields that are not printed as evidence.
 const OMITTED: [&str; 4] =
     ["remedy", "local-member-id", "remote-peer-id-stream-handler", "round-tripper-name"];
+
+/// The fields that the main evidence shows.
+const GIST_FIELDS: usize = 3;
 
 /// An entry, and the member that has recorded it.
 pub(super) struct Line<'a> {
@@ -119,6 +128,12 @@ impl<'a> Line<'a> {
             {
                 Class::Routine
             }
+            // A connection that stays silent, as that of a port scanner or a balancer may.
+            _ if message.starts_with("rejected connection on")
+                && self.field("error") == Some("i/o timeout") =>
+            {
+                Class::Routine
+            }
             Some((class, _)) => *class,
             None if *last_age_ms >= self.start_age_ms && !is_error => Class::Start,
             None if CLIENTS.iter().any(|it| self.field(it).is_some()) => Class::Rejection,
@@ -148,6 +163,23 @@ impl<'a> Line<'a> {
             "a tls handshake",
         ];
         signs.iter().any(|it| error.contains(it))
+    }
+
+    /// Whether the line says that at least half of the recent periods were throttled.
+    pub(super) fn is_starved(&self) -> bool {
+        let count = |name| self.field(name)?.parse::<u64>().ok();
+        count("throttled-periods").zip(count("periods")).is_some_and(|(some, all)| some >= all / 2)
+    }
+
+    /// When the line was last logged, with its error or else its first fields.
+    pub(super) fn gist(&self) -> String {
+        let fields = self.logged.fields.iter().filter(|it| !OMITTED.contains(&&*it.name));
+        let (errors, others): (Vec<_>, Vec<_>) =
+            fields.filter(|it| !it.value.is_empty()).partition(|it| it.name == "error");
+        let others = others.into_iter().filter(|it| !PEERS.contains(&&*it.name));
+        let shown = errors.into_iter().chain(others).take(GIST_FIELDS);
+        let shown = shown.map(|it| format!(", {}={}", safe(&it.name), safe(&it.value)));
+        format!("Last logged {}{}", ago(self.logged.last_age_ms), String::from_iter(shown))
     }
 
     /// The printable message.

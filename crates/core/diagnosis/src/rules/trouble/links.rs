@@ -5,7 +5,7 @@ use super::{Item, Rank, loggers};
 use crate::check::group;
 use crate::metrics::STARTED;
 use crate::text::safe;
-use crate::{Observed, Silence, Summary};
+use crate::{Condition, Observed, Silence, Summary};
 
 /// For how long a start causes such lines. A failing probe is logged every 5 s, and may be that old
 /// already. On a busy machine, it takes as long to replace all streams.
@@ -13,7 +13,7 @@ const SETTLING_MS: i64 = 12_000;
 /// A member that is down for longer causes further lines, because healthy probes report every 30 s.
 const QUIET_DOWNTIME_MS: i64 = 60_000;
 /// A peer that is lost this often does not just restart.
-const LOSSES_MAX: i64 = 3;
+pub(super) const LOSSES_MAX: i64 = 3;
 
 /// The findings, and the peers whose lines are explained. `lines` has the newest first.
 pub(super) fn describe(cluster: &Summary, lines: Vec<Line<'_>>) -> (Vec<Item>, Vec<String>) {
@@ -47,6 +47,12 @@ fn ends_with(line: &Line<'_>, start_age_ms: i64) -> bool {
 fn start_age_ms(cluster: &Summary, member: &Observed) -> Option<i64> {
     let by_clock = || Some((cluster.now.as_secs_f64() - member.number(STARTED).ok()?) * 1e3);
     member.trouble.as_ref().map(|it| it.start_age_ms).or_else(|| Some(by_clock()? as i64))
+}
+
+/// Whether a member has started shortly before or after the time of this age.
+pub(super) fn is_near_start(cluster: &Summary, age_ms: i64) -> bool {
+    let mut starts = cluster.members.iter().filter_map(|it| start_age_ms(cluster, it));
+    starts.any(|start| start.abs_diff(age_ms) <= SETTLING_MS.cast_unsigned())
 }
 
 fn is_restart(cluster: &Summary, peer: &Observed, lines: &[Line<'_>]) -> bool {
@@ -96,5 +102,10 @@ fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<L
             .insert(1, format!("{name} has the peer URL {urls}{}.", started.unwrap_or_default()));
     }
     let summary = format!("Connections from {} to {name} have failed{cause}.", loggers(&lines));
-    Item { rank, kind: "recent-link", summary, evidence, steps: vec![step.to_owned()] }
+    // The fault is at the end that is unwell. If both ends are well, it is taken to be the peer's.
+    let is_unwell = |it: &&Observed| cluster.condition(it) != Condition::Healthy;
+    let unwell = peer.into_iter().chain(lines.iter().map(|it| it.member)).find(is_unwell);
+    let members = Vec::from_iter(unwell.or(peer).map(|it| it.member.id));
+    let (kind, steps) = ("recent-link", vec![step.to_owned()]);
+    Item { rank, kind, summary, evidence, steps, cause: best.gist(), topic: kind, members }
 }

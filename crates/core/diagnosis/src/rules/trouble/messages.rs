@@ -1,9 +1,10 @@
 //! Makes a finding for each message, one for all effects, and one for all lines of the starts.
 
-use super::line::{Class, Line};
+use super::line::{Class, Line, THROTTLED};
 use super::{Item, Rank, loggers};
 use crate::Summary;
 use crate::check::group;
+use crate::incident::{EXITED, PAUSED, PEER_REJECTED, STARVED};
 
 /// The different remedies that one finding shows.
 const STEPS_MAX: usize = 3;
@@ -19,8 +20,11 @@ pub(super) fn describe(
         Class::Effect | Class::Start => (it.class, None),
         class => (class, Some(it.message())),
     };
+    // One member's heavy throttling must not be taken for another's.
+    let key = |it: &Line<'_>| (key(it), it.is_starved());
     let groups = group(lines.into_iter().map(|it| (key(&it), it)));
-    let item = |((class, message), lines): ((Class, Option<String>), Vec<Line<'_>>)| {
+    let item = |(_, lines): (_, Vec<Line<'_>>)| {
+        let ((class, message), is_starved) = key(&lines[0]);
         let (who, as_cause) = (loggers(&lines), Rank::of_cause(lines[0].logged.last_age_ms));
         let (rank, kind, summary, fallback) = match (class, &message) {
             (Class::Rejection, Some(message)) => {
@@ -52,7 +56,23 @@ pub(super) fn describe(
             steps.push(fallback.to_owned());
         }
         let evidence = lines.iter().map(|it| it.evidence(cluster, message.is_none())).collect();
-        Item { rank, kind, summary, evidence, steps }
+        let (rank, topic) = match message.as_deref().unwrap_or("") {
+            THROTTLED if !is_starved => (Rank::SlowDisk, THROTTLED),
+            THROTTLED if rank == Rank::Cause => (Rank::Starved, STARVED),
+            THROTTLED => (rank, STARVED),
+            "the process was paused or got no CPU time" => (rank, PAUSED),
+            "a peer has exited because of an error" => (rank, EXITED),
+            _ if class == Class::Rejection && rank != Rank::Rejection => (rank, PEER_REJECTED),
+            _ => (rank, kind),
+        };
+        // A rejected peer is known only by its address.
+        let subjects = lines.iter().filter(|_| topic != PEER_REJECTED);
+        let members = subjects.map(|it| it.peer().unwrap_or(it.member.member.id)).collect();
+        let cause = match message {
+            Some(_) => lines[0].gist(),
+            None => format!("The latest line: {}.", lines[0].message()),
+        };
+        Item { rank, kind, summary, evidence, steps, cause, topic, members }
     };
     groups.into_iter().map(item).collect()
 }

@@ -24,9 +24,10 @@ mod tests;
 
 use proto::quorate::v1::Trouble;
 
+pub use self::line::THROTTLED;
 use self::line::{Class, Line};
 use crate::check::Severity::Advice;
-use crate::check::{NotChecked, Outcome, Problem, Verdict, group, pass_if_all};
+use crate::check::{NotChecked, Outcome, Problem, group, pass_if_all};
 use crate::remedy::Remedy;
 use crate::text::{names, safe};
 use crate::{Condition, Observed, Silence, Summary};
@@ -41,13 +42,10 @@ const FINDINGS_MAX: usize = 8;
 /// The lines of evidence in one finding. Further ones are counted.
 const EVIDENCE_MAX: usize = 6;
 
-/// The kinds of findings that say what fails, but not why.
-const SYMPTOMS: [&str; 7] =
-    ["no-quorum", "link-down", "unreachable", "unstarted", "no-leader", "lag", "leader-changes"];
-
 /// How likely some trouble is the cause that the operator looks for, the most likely first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
+    Starved,
     Cause,
     LostLink,
     PastCause,
@@ -71,6 +69,10 @@ struct Item {
     summary: String,
     evidence: Vec<String>,
     steps: Vec<String>,
+    /// See the fields of [`Problem`].
+    cause: String,
+    topic: &'static str,
+    members: Vec<u64>,
 }
 
 /// The contents of a member's record.
@@ -90,10 +92,17 @@ fn record(member: &Observed) -> Result<&Trouble, NotChecked> {
     Err(NotChecked(format!("its log and the times of slow syncs could not be seen: {reason}")))
 }
 
+/// Requests are slow or fail for a moment whenever a member restarts.
+fn is_routine(cluster: &Summary, line: &Line<'_>) -> bool {
+    let ages = [line.logged.first_age_ms, line.logged.last_age_ms];
+    line.class == Class::Routine
+        || (line.class == Class::Effect && ages.iter().all(|it| links::is_near_start(cluster, *it)))
+}
+
 /// The findings in their order, and a line for each other message that is worth showing.
 fn analyse(cluster: &Summary) -> (Vec<Item>, Vec<String>) {
     let lines = cluster.members.iter().flat_map(Line::all_of);
-    let mut lines = Vec::from_iter(lines.filter(|it| it.class != Class::Routine));
+    let mut lines = Vec::from_iter(lines.filter(|it| !is_routine(cluster, it)));
     lines.sort_by_key(|it| it.logged.last_age_ms);
     let (recent, old): (Vec<_>, Vec<_>) =
         lines.into_iter().partition(|it| it.logged.last_age_ms <= RECENT_MS);
@@ -135,24 +144,19 @@ fn loggers<'a>(lines: impl IntoIterator<Item = &'a Line<'a>>) -> String {
 
 /// One outcome for each finding, and one for the records that could not be seen.
 pub(super) fn recent(cluster: &Summary) -> Vec<Outcome> {
-    let outcome = |Item { kind, summary, mut evidence, steps, .. }| {
+    let outcome = |Item { rank, kind, summary, mut evidence, steps, cause, topic, members }| {
         let omitted = evidence.split_off(evidence.len().min(EVIDENCE_MAX)).len();
         evidence.extend((omitted > 0).then(|| format!("Further entries: {omitted}.")));
         let remedy = steps.iter().fold(Remedy::default(), |remedy, text| remedy.step(text));
-        Ok(Verdict::Failed(Problem { severity: Advice, kind, summary, evidence, remedy }))
+        // A member stays down after its exit, however long ago that was.
+        let is_current = rank <= Rank::LostLink || topic == crate::incident::EXITED;
+        let problem = Problem::new(Advice, kind, summary, evidence, remedy);
+        Problem { cause, topic, members, is_current, ..problem }.into()
     };
     analyse(cluster).0.into_iter().map(outcome).chain([pass_if_all(cluster, record)]).collect()
 }
 
-/// Adds the most likely cause to the first problem, if that is only a symptom. Returns the lines
-/// about messages that are no findings.
-pub(super) fn complete(cluster: &Summary, problems: &mut [Problem]) -> Vec<String> {
-    let (items, notes) = analyse(cluster);
-    if let Some(first) = problems.first_mut().filter(|it| SYMPTOMS.contains(&it.kind))
-        && let Some(cause) = items.first().filter(|it| it.rank <= Rank::LostLink)
-    {
-        first.evidence.push(format!("Possible cause, from the records below: {}", cause.summary));
-        first.evidence.extend(cause.evidence.first().cloned());
-    }
-    notes
+/// The lines about messages that are no findings.
+pub(super) fn also_logged(cluster: &Summary) -> Vec<String> {
+    analyse(cluster).1
 }

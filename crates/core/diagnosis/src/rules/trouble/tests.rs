@@ -129,6 +129,7 @@ fn founding_and_removing_are_no_trouble() {
     };
     for (line, expected) in [
         (line("auto-join: waiting to found or join the cluster", 3_001, &[]), ""),
+        (line("failed to unmarshal response", 2_999, &[("remote-member-id", "3")]), ""),
         (ended("EOF"), ""),
         (ended("unexpected EOF"), "link"),
         (stream("rejected stream from remote peer because it was removed", "99"), ""),
@@ -139,6 +140,27 @@ fn founding_and_removing_are_no_trouble() {
         let found = judge(vec![line.clone()], Vec::new(), 3_000);
         assert_eq!(kinds(&found), expected, "{line:?}");
         assert!(found.findings.iter().all(|it| it.summary.contains("from m1 to m3")));
+    }
+}
+
+#[test]
+fn a_restart_explains_only_the_slowness_around_it() {
+    let slow = |first: i64, last| LoggedLine {
+        first_age_ms: first * 1_000,
+        ..line("request stats", last, &[])
+    };
+    for (line, expected) in
+        [(slow(105, 95), ""), (slow(105, 5), "slowness"), (slow(900, 95), "slowness")]
+    {
+        assert_eq!(kinds(&judge(vec![line], Vec::new(), 100)), expected);
+    }
+    let counters = |failed| {
+        let lost = "etcd_network_disconnected_peers_total{Remote=\"2\"} 1";
+        member(3, &format!("{lost}\netcd_server_proposals_failed_total {failed}"))
+    };
+    for (earlier, expected) in [(40, ""), (39, "counters")] {
+        let third = Observed { earlier: counters(earlier).metrics, ..counters(40) };
+        assert_eq!(kinds(&of(vec![member(1, ""), member(2, ""), third])), expected);
     }
 }
 
