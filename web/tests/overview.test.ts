@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
+import { picture } from "./harness/dialogs.ts";
 import { binaries } from "./harness/process.ts";
 import { addUser, browserTest, checkAccessibility, logIn, waitForText } from "./harness/index.ts";
 
@@ -18,15 +19,26 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
   await cluster.member(2).program.kill();
   await waitForText(page, ["Degraded 2 of 3", "may fail 0", "member-3 is unreachable"]);
   await page.getByRole("row", { name: /member-3 unreachable/ }).waitFor();
+  const card = page.locator(".finding", { hasText: "member-3" });
+  // The peers' lost connections are part of the same incident.
+  await card.getByText(/to member-3 have failed/).waitFor({ state: "attached" });
+  assert.equal(await card.count(), 1);
+  assert.match(await card.innerText(), /^member-3 is unreachable[^]*nothing listens[^]*Start it/);
+  assert.doesNotMatch(await card.innerText(), /have failed|Last resort/);
+  await checkAccessibility(page);
+  await picture(page, "dead-member");
   const removal = page.locator(".finding code", { hasText: "member remove" });
   await removal.waitFor({ state: "attached" });
+  assert.ok(!(await removal.isVisible()));
+  await card.getByText("Evidence and further steps").click();
   assert.ok(!(await removal.isVisible()));
   await page.getByText("Last resort").click();
   await waitForText(page, ["snapshot save", "member remove"]);
   assert.match((await removal.textContent()) ?? "", /snapshot save .* &&\n.*member remove/);
 
   await cluster.member(1).program.kill();
-  await waitForText(page, ["No quorum", "Leader None", "Answering: 1"]);
+  await waitForText(page, ["No quorum", "Leader None", "Likely cause: member-2 is unreachable"]);
+  await page.getByText("Answering: 1").waitFor({ state: "attached" });
   await page.getByText("utl rescue").waitFor({ state: "attached" });
   await checkAccessibility(page);
 
@@ -75,12 +87,10 @@ for (const product of ["quorate", "etcd"] as const) {
         isEtcd ? await cluster.startConsole() : cluster.memberConsole(),
         "#/overview",
       );
-      await waitForText(page, [
-        "Status Alarm",
-        "rejects writes",
-        "compaction --physical",
-        "alarm disarm",
-      ]);
+      await waitForText(page, ["Status Alarm", "rejects writes"]);
+      const card = page.locator(".finding", { hasText: "rejects writes" });
+      await card.getByText("Evidence and further steps").click();
+      await waitForText(page, ["compaction --physical", "alarm disarm"]);
       await checkAccessibility(page);
       const box = (part: string) => page.locator(`.finding ${part}`).first().boundingBox();
       const [line, connection] = [await box("code"), await box(".connection")];

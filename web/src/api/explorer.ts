@@ -165,6 +165,8 @@ const finding = message({
   summary: text,
   evidence: list(text),
   remedy: list(message({ text, commands: list(remedyCommand), is_last_resort: bool })),
+  root: int,
+  cause: text,
 });
 export type Finding = Decoded<typeof finding>;
 const diagnosis = message({

@@ -57,6 +57,21 @@ export function toneOf([worst]: Finding[]): Tone | undefined {
   return worst && TONES[worst.severity];
 }
 
+/** The findings about one fault, the worst first. `root` is the one that has the cause. */
+export interface Incident {
+  headline: Finding;
+  root: Finding;
+  findings: Finding[];
+}
+
+export function incidentsOf({ findings: all }: Pick<Diagnosis, "findings">): Incident[] {
+  return all.flatMap((headline) => {
+    const findings = all.filter(({ root }) => root === headline.root);
+    const root = all[headline.root] ?? headline;
+    return findings[0] === headline ? [{ headline, root, findings }] : [];
+  });
+}
+
 export const isRecentTrouble = ({ kind }: Finding) => kind.startsWith("recent-");
 
 export const isAboutSpace = ({ kind }: Finding) => kind === "quota" || kind === "no-space";
