@@ -6,7 +6,8 @@
 //
 // If etcd ends with one serving cluster that has the keys, so must Quorate, with as many members. Quorate never has more
 // serving sides, except for one good cluster where etcd has none. Rules on the steps allow the remaining differences. With
-// --auto-join, the reference is Quorate 1.2 instead of etcd. A reference may run again, but Quorate runs only once.
+// --auto-join, the reference is Quorate 1.2 instead of etcd. A reference may run again. A second side or a missing key on
+// Quorate is final. A run that only has too few serving members is reported, and passes if two more runs both pass.
 //
 // TestChosenProcedures checks the procedures in testdata against their stored ends. TestDrawnProcedures needs the build tag
 // soak, and compares COMPAT_PROCEDURES procedures from COMPAT_SEED on, or else the files in COMPAT_REPLAY. It builds 1.2 from

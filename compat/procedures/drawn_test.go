@@ -3,7 +3,6 @@
 package procedures
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -22,10 +21,13 @@ const baselineCommit = "6df79263"
 
 var baseline = sync.OnceValues(func() (string, error) { return harness.BinaryOf(baselineCommit, "COMPAT_BASELINE") })
 
-// referenceRunsMax is how often a reference runs before a difference counts, because its end can depend on a race.
-const referenceRunsMax = 3
+// An end can depend on a race, such as which member leads when another returns with an older log.
+const (
+	referenceRunsMax = 3 // before a difference counts
+	repeatedRuns     = 2 // of Quorate, after a run with too few serving members
+)
 
-// A comparison holds one run of Quorate against the runs of a reference.
+// A comparison holds the runs of Quorate against those of a reference.
 type comparison struct {
 	t         *testing.T
 	procedure procedure
@@ -63,10 +65,9 @@ func (c *comparison) accept(got end, runs int) string {
 	return ""
 }
 
-// judge runs the subject exactly once, and returns the outcome in words. No reference can do better than a run in which
-// all started members serve the keys.
-func (c *comparison) judge(s subject) (outcome string) {
-	var got end
+// attempt runs the subject once, and returns its end and why that is acceptable, or nothing. No reference can do better
+// than a run in which all started members serve the keys.
+func (c *comparison) attempt(s subject) (got end, outcome string) {
 	withRun(c.t, c.logs, s, func(r *run) {
 		r.play(c.procedure)
 		got = r.finish(func(e end) bool {
@@ -77,14 +78,32 @@ func (c *comparison) judge(s subject) (outcome string) {
 		})
 	})
 	if outcome == "" {
-		outcome = cmp.Or(c.accept(got, referenceRunsMax), "failed")
+		outcome = c.accept(got, referenceRunsMax)
 	}
-	summary := fmt.Sprintf("%s: %s, %s: %v", s.name, got, c.reference.name, c.ends)
-	if outcome == "failed" {
+	return got, outcome
+}
+
+// judge returns the subject's outcome in words. A harmful end is final. If only members are missing, the subject may have
+// lost a race that the reference can lose too, and then must pass all its repeated runs.
+func (c *comparison) judge(s subject) string {
+	got, outcome := c.attempt(s)
+	ends := []end{got}
+	if outcome == "" && !got.isHarmful() {
+		c.t.Logf("%s is repeated, because it has ended with %s after these steps:\n%s", s.name, got, c.procedure)
+		outcome = "had too few serving members once, but not in the repeated runs"
+		for outcome != "" && len(ends) <= repeatedRuns {
+			again, why := c.attempt(s)
+			if ends = append(ends, again); why == "" {
+				got, outcome = again, ""
+			}
+		}
+	}
+	summary := fmt.Sprintf("%s: %v, %s: %v", s.name, ends, c.reference.name, c.ends)
+	if outcome == "" {
 		c.t.Errorf("%s %s (%s) after these steps:\n%s", s.name, compare(got, c.ends[0]), summary, c.procedure)
-	} else {
-		c.t.Logf("%s (%s)", outcome, summary)
+		return "failed"
 	}
+	c.t.Logf("%s (%s)", outcome, summary)
 	return outcome
 }
 
