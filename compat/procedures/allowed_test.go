@@ -25,7 +25,8 @@ var kinds = []kind{
 // mixedHistories is the only kind in which the keys may also be on a member that does not serve.
 var mixedHistories = kind{"mixed-histories", atEnd(mixesHistories)}
 
-// allowance returns the kind that allows Quorate's shortfall against etcd, if there is one. None allows more serving sides.
+// allowance returns the kind that allows Quorate's shortfall, if there is one. None allows more serving sides. The kinds
+// also hold against 1.2, which can avoid their refusals by accident: its member has exited at an earlier step.
 func allowance(p procedure, s shortfall) string {
 	for _, k := range kinds {
 		if (s == fewerMembers || s == lostKeys && k.name == mixedHistories.name) && k.matches(p) {

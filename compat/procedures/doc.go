@@ -5,7 +5,7 @@
 // and the success of single steps are not compared.
 //
 // If etcd ends with one serving cluster that has the keys, so must Quorate, with as many members. Quorate never has more
-// serving sides, except for one good cluster where etcd has none. Rules on the steps allow the remaining differences. With
+// serving sides, except for one good cluster where etcd has none. Rules on the steps name the kinds that may end worse. With
 // --auto-join, the reference is Quorate 1.2 instead of etcd. A reference may run again. A second side or a missing key on
 // Quorate is final. A run that only has too few serving members is reported, and passes if two more runs both pass.
 //

@@ -33,7 +33,6 @@ type comparison struct {
 	procedure procedure
 	logs      string
 	reference subject
-	allowance func(procedure, shortfall) string
 	ends      []end // of the reference
 }
 
@@ -58,7 +57,7 @@ func (c *comparison) accept(got end, runs int) string {
 		if s == notWorse {
 			return "ended no worse than " + name
 		}
-		if rule := c.allowance(c.procedure, s); rule != "" {
+		if rule := allowance(c.procedure, s); rule != "" {
 			return "ended worse than " + name + ", as the rule " + rule + " allows"
 		}
 	}
@@ -111,9 +110,8 @@ func (c *comparison) judge(s subject) string {
 func compareAll(t *testing.T, p procedure) (outcomes []string) {
 	logs, ours := logDir(t), quorate(t)
 	expect.Succeeds(t)(nil, os.WriteFile(filepath.Join(logs, "steps.txt"), []byte(p.String()), 0o644))
-	plain := comparison{t: t, procedure: p, logs: logs, reference: etcd(t), allowance: allowance}
+	plain := comparison{t: t, procedure: p, logs: logs, reference: etcd(t)}
 	joining := comparison{t: t, procedure: p, logs: logs, reference: autoJoin("1.2", expect.ResultOf(baseline())(t))}
-	joining.allowance = func(procedure, shortfall) string { return "" }
 	if plain.referenceEnd(0).isGood() {
 		outcomes = append(outcomes, "On etcd, %d ended with one cluster that has the keys")
 	}
