@@ -24,7 +24,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
     ("net", &["base", "platform"]),
     ("logging", &["base", "platform", "proto", "net"]),
     ("bucket", &["base", "platform", "backup", "net"]),
-    ("jwt", &[]),
+    ("jwt", &["net"]),
     ("peer", &["base", "proto", "net"]),
     ("rpc", &["base", "proto", "net"]),
     ("explore", &["base", "proto", "keyspace", "rpc"]),

@@ -5,7 +5,7 @@ use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{
     ED25519, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey, VerificationAlgorithm,
 };
-use x509_parser::pem::Pem;
+use net::tls::pem::{Block, Pem};
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
@@ -36,27 +36,27 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// The sections of a PEM file; empty if the file is not PEM.
-fn sections(file: &[u8]) -> impl Iterator<Item = Pem> {
-    Pem::iter_from_buffer(file).map_while(Result::ok)
+/// The contents of the blocks of a PEM file; empty if the file is not PEM.
+fn sections(file: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    Vec::from_iter(Pem::parse(file).blocks().iter().filter_map(Block::der)).into_iter()
 }
 
 /// Extracts the raw public key from a public key file or a certificate, whatever its label says.
 fn read_public(file: &[u8]) -> Option<Vec<u8>> {
     let bits = |info: &SubjectPublicKeyInfo<'_>| info.subject_public_key.data.to_vec();
-    sections(file).find_map(|pem| {
-        let der = &pem.contents;
+    sections(file).find_map(|der| {
+        let der = &der;
         let wrapped = SubjectPublicKeyInfo::from_der(der).ok().map(|(_, info)| bits(&info));
         wrapped
-            .or_else(|| Some(bits(pem.parse_x509().ok()?.public_key())))
+            .or_else(|| Some(bits(x509_parser::parse_x509_certificate(der).ok()?.1.public_key())))
             // A private key also begins with two integers, the first of which is its version.
             .or_else(|| rsa::public_bits(der).filter(|bits| *bits > 1).map(|_| der.clone()))
     })
 }
 
 fn read_private(family: &Family, file: &[u8]) -> Option<Signer> {
-    sections(file).find_map(|pem| {
-        let der = &pem.contents[..];
+    sections(file).find_map(|der| {
+        let der = &der[..];
         match family {
             Family::Secret(_) => None,
             Family::Rsa(..) => RsaKeyPair::from_pkcs8(der)
@@ -92,7 +92,7 @@ impl Keys {
             file => Some(read_public(file).ok_or(Error::Key("public"))?),
         };
         if let Family::Rsa(..) = family {
-            let private_bits = sections(private).find_map(|pem| rsa::private_bits(&pem.contents));
+            let private_bits = sections(private).find_map(|der| rsa::private_bits(&der));
             let public_bits = given.as_deref().and_then(rsa::public_bits);
             for (kind, bits) in [("private", private_bits), ("public", public_bits)] {
                 if let Some(bits) = bits.filter(|bits| *bits < rsa::BITS_MIN) {

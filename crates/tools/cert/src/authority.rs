@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use cli::failure::{Failure, Outcome, fail};
+use net::tls::pem::Pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SerialNumber,
@@ -49,10 +50,9 @@ pub(crate) struct Certificate {
 
 impl Certificate {
     /// Parses all certificates of a file. Returns `None` if one is malformed or there is none.
-    pub(crate) fn parse_all(text: &str) -> Option<Vec<Self>> {
-        let blocks = text.split_inclusive("-----END CERTIFICATE-----");
-        let all: Option<Vec<_>> =
-            blocks.filter(|block| block.contains("-----BEGIN")).map(Self::parse).collect();
+    pub(crate) fn parse_all(file: &Pem) -> Option<Vec<Self>> {
+        let blocks = file.blocks().iter().filter(|block| block.is_certificate());
+        let all: Option<Vec<_>> = blocks.map(|block| Self::parse(&block.text())).collect();
         all.filter(|all| !all.is_empty())
     }
 

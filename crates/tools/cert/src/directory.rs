@@ -10,6 +10,7 @@ use base::time::Timestamp;
 use cli::command::Call;
 use cli::failure::{Failure, Outcome, bad_args, fail};
 use cli::output::report;
+use net::tls::pem::{Block, Pem};
 use rcgen::{KeyPair, PublicKeyData as _};
 
 use crate::authority::{Authority, Certificate};
@@ -116,7 +117,8 @@ impl Directory {
             let (path, command) = (path.display(), self.command("add-ca"));
             fail(format!("{path}: {why}; restore the key, or replace the CA with \"{command}\""))
         };
-        let text = read(&path).map_err(|error| unusable(&error_text(&error)))?;
+        let file = read_pem(&path).map_err(|error| unusable(&error_text(&error)))?;
+        let text = file.private_key().map(Block::text).unwrap_or_default();
         let key = KeyPair::from_pem(&text).map_err(|_| unusable("not an unencrypted PEM key"))?;
         let public_key = key.subject_public_key_info();
         let certificate = self.trusted()?.into_iter().find(|it| it.public_key == public_key);
@@ -193,9 +195,16 @@ pub(crate) fn entries(path: &Path) -> Outcome<Vec<PathBuf>> {
     Ok(all.iter().map(fs::DirEntry::path).collect())
 }
 
-pub(crate) fn read(path: &Path) -> io::Result<String> {
-    let bytes = platform::file::read(&path.to_string_lossy(), FILE_BYTES_MAX)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    platform::file::read(&path.to_string_lossy(), FILE_BYTES_MAX)
+}
+
+fn read_pem(path: &Path) -> io::Result<Pem> {
+    let file = Pem::parse(&read(path)?);
+    if let Some(skipped) = file.skipped().first() {
+        report(format!("Warning: {}: {skipped}", path.display()));
+    }
+    Ok(file)
 }
 
 /// Creates or replaces a file atomically. Only its owner can read a key.
@@ -216,8 +225,8 @@ pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Failure {
 
 fn certificates(path: &Path) -> Outcome<Vec<Certificate>> {
     let unusable = |why: &str| fail(format!("{}: {why}; restore the file", path.display()));
-    let text = read(path).map_err(|error| unusable(&error_text(&error)))?;
-    Certificate::parse_all(&text).ok_or_else(|| unusable("not a PEM certificate"))
+    let file = read_pem(path).map_err(|error| unusable(&error_text(&error)))?;
+    Certificate::parse_all(&file).ok_or_else(|| unusable("not a PEM certificate"))
 }
 
 fn create_directory(path: &Path) -> Outcome {

@@ -99,10 +99,10 @@ fn has_extension(path: &Path, extensions: &[&str]) -> bool {
 }
 
 fn certificates(path: &Path) -> Outcome<Vec<Expiry>> {
-    let text = read(path).map_err(|error| failed("read", path, &error))?;
+    let bytes = read(path).map_err(|error| failed("read", path, &error))?;
     let malformed = || fail(format!("{} has a malformed certificate; replace it", path.display()));
-    let mut all = Expiry::of_pem(text.as_bytes()).map_err(|_| malformed())?;
-    for line in text.lines().map(str::trim) {
+    let mut all = Expiry::of_pem(&bytes).map_err(|_| malformed())?;
+    for line in String::from_utf8_lossy(&bytes).lines().map(str::trim) {
         if let Some(value) = EMBEDDED.iter().find_map(|key| line.strip_prefix(key)) {
             let pem = STANDARD.decode(value.trim_matches([' ', '"', '\''])).ok();
             all.extend(pem.and_then(|pem| Expiry::of_pem(&pem).ok()).ok_or_else(malformed)?);

@@ -169,6 +169,7 @@ fn tls(call: &Call) -> Outcome<TlsOptions> {
     // With secure discovery, servers must belong to the discovery domain.
     let is_insecure = values.bool("insecure-discovery");
     let server_name = if is_insecure { "" } else { values.text("discovery-srv") };
+    warn_of_skipped_blocks(values, ["cert", "key", "cacert"]);
     Ok(TlsOptions {
         cert: values.text("cert").to_owned(),
         key: values.text("key").to_owned(),
@@ -177,6 +178,15 @@ fn tls(call: &Call) -> Outcome<TlsOptions> {
         insecure_transport: values.bool("insecure-transport"),
         insecure_skip_tls_verify: values.bool("insecure-skip-tls-verify"),
     })
+}
+
+/// Warns of the blocks that are skipped in the PEM files of these flags.
+pub(crate) fn warn_of_skipped_blocks(values: &cli::flag::Values, flags: [&str; 3]) {
+    for path in flags.map(|flag| values.text(flag)) {
+        if let Some(skipped) = net::tls::pem::first_skipped(path) {
+            report(format!("Warning: {path}: {skipped}"));
+        }
+    }
 }
 
 /// The printer that `--write-out` and `--hex` select.

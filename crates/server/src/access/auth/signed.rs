@@ -77,6 +77,15 @@ impl Options {
         Ok(Self { method, public, private, ttl, unknown })
     }
 
+    fn warn_of_skipped_blocks(&self) {
+        for path in [&self.public, &self.private] {
+            if let Some(skipped) = net::tls::pem::first_skipped(path) {
+                let line = logging::warn("skipped blocks of a PEM file");
+                line.field("file", path).text("error", &skipped).emit();
+            }
+        }
+    }
+
     fn read_at_start(&self) -> Result<Keys, StartError> {
         self.read().map_err(|why| StartError::Config(format!("--auth-token: {why}")))
     }
@@ -131,6 +140,7 @@ impl Signed {
         if !options.unknown.is_empty() {
             logging::warn("unknown JWT options").texts("keys", &options.unknown).emit();
         }
+        options.warn_of_skipped_blocks();
         let keys = options.read_at_start()?;
         let keys = RwLock::new(Arc::new(keys));
         let paths = vec![options.public.clone(), options.private.clone()];
@@ -186,6 +196,7 @@ impl Signed {
     /// Reads the key files again. If the new keys are invalid, the old keys stay in use.
     fn reload(&self) {
         let files = [&self.options.public, &self.options.private].map(String::as_str);
+        self.options.warn_of_skipped_blocks();
         match self.options.read() {
             Ok(keys) => {
                 self.adopt(keys);

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
 use super::file::{self, Reloaded};
+use super::pem::{Block, Pem};
 use super::trust::Trust;
 use super::{Loaded, Note, Report, TlsError, pem};
 
@@ -42,13 +43,20 @@ impl Authority {
         if path.is_empty() {
             return Ok(Self::Machine(OnceLock::new()));
         }
-        let empty = TlsError(format!("{path}: the file contains no certificate"));
-        let file = Reloaded::new(vec![path.to_owned()], move |contents| {
-            let bundle = pem::certificates(&contents.concat());
-            let bundle = bundle.map_err(|()| TlsError::malformed_certificate())?;
-            if bundle.is_empty() { Err(empty.clone()) } else { Ok(Trust::new(&bundle)) }
+        let name = path.to_owned();
+        let file = Reloaded::new(vec![path.to_owned()], move |contents, warnings| {
+            let mut pem = Pem::parse(&contents.concat());
+            let bundle = pem.take(&pem::CERTIFICATES, Block::certificate);
+            let bundle = bundle.ok_or_else(TlsError::malformed_certificate)?;
+            if bundle.is_empty() {
+                return Err(pem.explain(&format!("{name}: the file contains no certificate")));
+            }
+            warnings.extend(pem.warning(&name));
+            Ok(Trust::new(&bundle))
         });
-        let last_valid = Mutex::new(file.read().value?);
+        let first = file.read();
+        first.warnings.into_iter().for_each(&**report);
+        let last_valid = Mutex::new(first.value?);
         Ok(Self::File { path: path.to_owned(), file, last_valid, report: Arc::clone(report) })
     }
 
@@ -67,6 +75,7 @@ impl Authority {
             Self::Machine(trust) => Arc::clone(trust.get_or_init(machine_trust)),
             Self::File { path, file, last_valid, report } => {
                 let (mut trust, read) = (last_valid.lock(), file.read());
+                read.warnings.into_iter().for_each(&**report);
                 match read.value {
                     Ok(valid) => *trust = valid,
                     Err(error) if read.has_changed => report(Note {

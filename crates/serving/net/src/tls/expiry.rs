@@ -50,7 +50,7 @@ impl Expiry {
 
     /// Reads all certificates in PEM text, and ignores other blocks, such as keys.
     pub fn of_pem(text: &[u8]) -> Result<Vec<Self>, TlsError> {
-        let all = pem::certificates(text).map_err(|()| TlsError::malformed_certificate())?;
+        let all = pem::certificates(text).ok_or_else(TlsError::malformed_certificate)?;
         Ok(all.iter().filter_map(|der| Self::of_der(der)).collect())
     }
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use super::TlsError;
+use super::{Note, TlsError};
 
 /// The maximum size of a certificate, key or revocation list file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -33,8 +33,8 @@ impl Stamp {
     }
 }
 
-/// A function that parses the contents of the files.
-type Parse<T> = dyn Fn(&[Vec<u8>]) -> Result<T, TlsError> + Send + Sync;
+/// A function that parses the contents of the files, and may add warnings.
+type Parse<T> = dyn Fn(&[Vec<u8>], &mut Vec<Note>) -> Result<T, TlsError> + Send + Sync;
 
 /// A value that is parsed from files and reloaded when they change.
 pub(super) struct Reloaded<T> {
@@ -54,12 +54,14 @@ pub(super) struct Read<T> {
     pub(super) value: Result<Arc<T>, TlsError>,
     /// Whether the value or the error differs from that of the previous read.
     pub(super) has_changed: bool,
+    /// The parser's warnings about a changed value.
+    pub(super) warnings: Vec<Note>,
 }
 
 impl<T> Reloaded<T> {
     pub(super) fn new(
         paths: Vec<String>,
-        parse: impl Fn(&[Vec<u8>]) -> Result<T, TlsError> + Send + Sync + 'static,
+        parse: impl Fn(&[Vec<u8>], &mut Vec<Note>) -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Self {
         Self { paths, parse: Box::new(parse), last: Mutex::new(None) }
     }
@@ -74,19 +76,21 @@ impl<T> Reloaded<T> {
             && !stamps.is_empty()
             && last.stamps == stamps
         {
-            return Read { value: last.value.clone(), has_changed: false };
+            return Read { value: last.value.clone(), has_changed: false, warnings: Vec::new() };
         }
         let now = SystemTime::now();
         let may_change_unseen = stamps.iter().any(|stamp| stamp.is_recent(now));
         let contents = self.paths.iter().map(|path| contents(path)).collect::<Result<Vec<_>, _>>();
-        let value = contents.and_then(|contents| (self.parse)(&contents)).map(Arc::new);
+        let mut warnings = Vec::new();
+        let value = contents.and_then(|it| (self.parse)(&it, &mut warnings)).map(Arc::new);
         let has_changed = match (last.as_ref(), &value) {
             (Some(Last { value: Err(before), .. }), Err(now)) => before != now,
             (Some(last), Ok(_)) => last.value.is_err() || last.stamps != stamps,
             _ => true,
         };
         *last = Some(Last { stamps, may_change_unseen, value: value.clone() });
-        Read { value, has_changed }
+        warnings.retain(|_| has_changed && value.is_ok());
+        Read { value, has_changed, warnings }
     }
 }
 

@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::file::Reloaded;
-use super::pem::labels;
-use super::{Loaded, Note, Report, TlsError, certificate, pem};
+use super::pem::{Block, CERTIFICATE, Pem};
+use super::{Loaded, Note, Report, TlsError, certificate};
 
 /// The side that presents a certificate. It selects the wording of etcd's log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,11 +38,16 @@ impl Keys {
         report: Report,
     ) -> Result<Self, TlsError> {
         let paths = vec![cert_file.to_owned(), key_file.to_owned()];
-        let files = Reloaded::new(paths, move |contents| match contents {
-            [certificate, key] => pair(certificate, key, &provider),
-            _ => unreachable!("two files are read"),
+        let files = Reloaded::new(paths.clone(), move |contents, warnings| {
+            let [mut chain, key] = [0, 1].map(|number| Pem::parse(&contents[number]));
+            let pair = pair(&mut chain, &key, &provider);
+            warnings.extend(chain.warning(&paths[0]));
+            warnings.extend(key.warning(&paths[1]).filter(|_| paths[0] != paths[1]));
+            pair
         });
-        let last_valid = Mutex::new(files.read().value?);
+        let first = files.read();
+        first.warnings.into_iter().for_each(&*report);
+        let last_valid = Mutex::new(first.value?);
         let (cert_file, key_file) = (cert_file.to_owned(), key_file.to_owned());
         Ok(Self { files, last_valid, cert_file, key_file, side, report })
     }
@@ -65,6 +69,7 @@ impl Keys {
     /// Each new load error is reported once.
     fn reload(&self) -> Result<Arc<CertifiedKey>, TlsError> {
         let read = self.files.read();
+        read.warnings.into_iter().for_each(&*self.report);
         if let (Err(error), true) = (&read.value, read.has_changed) {
             let is_missing = [&self.cert_file, &self.key_file]
                 .iter()
@@ -97,22 +102,21 @@ impl std::fmt::Debug for Keys {
 
 /// Parses a certificate chain and its private key, with Go's error texts.
 fn pair(
-    certificate: &[u8],
-    key: &[u8],
+    certificate: &mut Pem,
+    key: &Pem,
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, TlsError> {
-    let chain: Vec<_> = CertificateDer::pem_slice_iter(certificate)
-        .collect::<Result<_, _>>()
-        .map_err(|_| no_certificate(certificate))?;
+    let chain = certificate.take(&[CERTIFICATE], |block| block.der().map(CertificateDer::from));
+    let chain = chain.unwrap_or_default();
     let first = chain.first().ok_or_else(|| no_certificate(certificate))?;
-    if pem::is_encrypted_key(key) {
+    if key.has_encrypted_key() {
         return Err(TlsError(
             "tls: failed to parse private key: it is encrypted, which is not supported; remove the \
              password (openssl pkey -in KEY -out NEW)"
                 .to_owned(),
         ));
     }
-    let key = pem::private_key(key).ok_or_else(|| no_key(key))?;
+    let key = key.private_key().and_then(Block::der).ok_or_else(|| no_key(key))?;
     let parsed = certificate::parse(first).ok_or_else(TlsError::malformed_certificate)?;
     let key = PrivateKeyDer::try_from(key)
         .ok()
@@ -125,8 +129,8 @@ fn pair(
     Ok(CertifiedKey::new(chain, key))
 }
 
-fn no_certificate(pem: &[u8]) -> TlsError {
-    let found = labels(pem);
+fn no_certificate(pem: &Pem) -> TlsError {
+    let found = pem.labels();
     let reason = match found.as_slice() {
         [one] if one.ends_with("PRIVATE KEY") => {
             "failed to find certificate PEM data in certificate input, but did find a private key; \
@@ -134,8 +138,8 @@ fn no_certificate(pem: &[u8]) -> TlsError {
                 .to_owned()
         }
         // Go treats a PEM block that cannot be decoded as absent.
-        found if found.is_empty() || found.iter().any(|label| label == "CERTIFICATE") => {
-            "failed to find any PEM data in certificate input".to_owned()
+        found if found.is_empty() || found.contains(&CERTIFICATE) => {
+            return pem.explain("tls: failed to find any PEM data in certificate input");
         }
         found => format!(
             "failed to find \"CERTIFICATE\" PEM block in certificate input after skipping PEM \
@@ -146,14 +150,14 @@ fn no_certificate(pem: &[u8]) -> TlsError {
     TlsError(format!("tls: {reason}"))
 }
 
-fn no_key(pem: &[u8]) -> TlsError {
-    let found = labels(pem);
+fn no_key(pem: &Pem) -> TlsError {
+    let found = pem.labels();
     let reason = match found.as_slice() {
-        [one] if one == "CERTIFICATE" => {
+        [CERTIFICATE] => {
             "found a certificate rather than a key in the PEM for the private key".to_owned()
         }
         found if found.iter().all(|label| label.ends_with("PRIVATE KEY")) => {
-            "failed to find any PEM data in key input".to_owned()
+            return pem.explain("tls: failed to find any PEM data in key input");
         }
         found => format!(
             "failed to find PEM block with type ending in \"PRIVATE KEY\" in key input after \

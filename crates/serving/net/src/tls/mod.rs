@@ -32,7 +32,7 @@ mod handshakes;
 mod keys;
 mod loaded;
 mod names;
-mod pem;
+pub mod pem;
 mod presented;
 mod reason;
 mod refused;

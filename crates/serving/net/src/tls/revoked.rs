@@ -1,17 +1,23 @@
 //! Checks certificates against a revocation list (CRL). As in etcd, only serial numbers are
 //! compared. The list's signature and age are not checked, because the operator supplies the file,
 //! like the CA file.
+//!
+//! *Invariants.* A file gives all its lists, or an error.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::file::Reloaded;
+use super::pem::{DAMAGED, Pem, UNUSED};
 use super::{Reason, TlsError, certificate};
+
+/// etcd's error for a file without a list.
+const MALFORMED: &str = "x509: malformed crl";
 
 /// Serial numbers without leading zeros.
 type Serials = BTreeSet<Vec<u8>>;
@@ -21,7 +27,7 @@ pub(super) struct Revoked(Reloaded<Serials>);
 
 impl Revoked {
     pub(super) fn of(path: &str) -> Self {
-        Self(Reloaded::new(vec![path.to_owned()], |contents| parse(&contents.concat())))
+        Self(Reloaded::new(vec![path.to_owned()], |contents, _| parse(&contents.concat())))
     }
 
     /// Fails if a certificate in `chain` is revoked, or if the list cannot be read.
@@ -46,18 +52,35 @@ fn trim(serial: &[u8]) -> &[u8] {
     &serial[first..]
 }
 
-/// The marker that identifies a PEM file.
-const PEM_BEGIN: &[u8] = b"-----BEGIN";
-
 /// Parses one list in DER, as etcd does, or any number of lists in PEM, which most tools write.
 pub(super) fn parse(contents: &[u8]) -> Result<Serials, TlsError> {
-    let malformed = || TlsError("x509: malformed crl".to_owned());
-    if !contents.windows(PEM_BEGIN.len()).any(|window| window == PEM_BEGIN) {
-        return serials(contents).ok_or_else(malformed);
+    let malformed = |cause: &dyn Display| TlsError(format!("{MALFORMED}: {cause}"));
+    if let Some(serials) = serials(contents) {
+        return Ok(serials);
     }
-    let lists = CertificateRevocationListDer::pem_slice_iter(contents);
-    let lists: Option<Vec<Serials>> = lists.map(|list| serials(&list.ok()?)).collect();
-    let lists = lists.filter(|lists| !lists.is_empty()).ok_or_else(malformed)?;
+    // These two bytes begin a long sequence in DER, and ASCII does not have the second.
+    let is_list = |at: usize| {
+        matches!(contents[at..], [0x30, 0x81..=0x84, ..])
+            && CertificateRevocationList::from_der(&contents[at..]).is_ok()
+    };
+    if (0..contents.len()).any(is_list) {
+        return Err(malformed(&"a list in DER must be alone in its file; join the lists as PEM"));
+    }
+    let pem = Pem::parse(contents);
+    if let Some(skipped) = pem.skipped.first() {
+        return Err(malformed(skipped));
+    }
+    let mut lists = Vec::new();
+    for block in pem.blocks.iter().filter(|block| !block.is_certificate() && !block.is_key()) {
+        if block.label != "X509 CRL" {
+            return Err(malformed(&block.skip(UNUSED)));
+        }
+        let list = block.der().and_then(|der| serials(&der));
+        lists.push(list.ok_or_else(|| malformed(&block.skip(DAMAGED)))?);
+    }
+    if lists.is_empty() {
+        return Err(TlsError(MALFORMED.to_owned()));
+    }
     Ok(lists.into_iter().flatten().collect())
 }
 

@@ -11,6 +11,7 @@ pub(super) fn read(call: &Call, endpoint: &str) -> Outcome<(Option<Credentials>,
     let values = &call.values;
     let (user, password) = (values.text("dest-user"), values.text("dest-password"));
     let credentials = global::login(user, password, "Destination Password: ")?;
+    global::warn_of_skipped_blocks(values, ["dest-cert", "dest-key", "dest-cacert"]);
     let tls = TlsOptions {
         cert: values.text("dest-cert").to_owned(),
         key: values.text("dest-key").to_owned(),

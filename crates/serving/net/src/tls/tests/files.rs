@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use rcgen::SerialNumber;
 
 use super::super::*;
-use super::fixture::{Pki, any, authority, handshake, key, leaf};
+use super::fixture::{FORMS, Pki, any, authority, handshake, key, leaf, saved};
 
 #[tokio::test]
 async fn a_revoked_certificate_is_refused_by_der_and_by_pem_and_a_broken_list_refuses_all() {
@@ -47,18 +47,73 @@ async fn every_list_of_a_file_of_revocations_counts() {
     let server = pki.server(&settings).expect("settings");
     let revoked = pki.client(&pki.settings("revoked"));
     let pem = |serial| pki.revoke(serial).pem().expect("text");
-    for contents in [pem(1) + &pem(0x0a), pem(0x0a) + &pem(1)] {
+    for contents in
+        [pem(1) + &pem(0x0a), pem(0x0a) + &pem(1), pem(1).trim().to_owned() + &pem(0x0a)]
+    {
         pki.write("crl", contents);
         let outcome = handshake(&server, &revoked, "127.0.0.1").await;
         assert_eq!(outcome.refusal(), "transport: certificate serial a revoked");
     }
     let good = pki.client(&pki.settings("good"));
-    for broken in ["-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n", "-----BEGIN X509"] {
-        pki.write("crl", pem(1) + broken);
-        assert_eq!(handshake(&server, &good, "127.0.0.1").await.refusal(), "x509: malformed crl");
+    for (contents, cause) in [
+        (pem(1) + "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n", "is damaged"),
+        (pem(1) + "-----BEGIN X509", "has no END line"),
+        (pem(1) + &pem(2)[1..], "has no valid BEGIN line"),
+        (format!("\n {}{}", pem(1), pem(2)), "at line 2 is indented or commented out"),
+        (pem(1) + &pki.root.pem().replace("CERTIFICATE", "PKCS7"), "has a label"),
+        (pki.root.pem(), "x509: malformed crl"),
+    ] {
+        pki.write("crl", contents);
+        let outcome = handshake(&server, &good, "127.0.0.1").await;
+        assert!(outcome.refusal().contains(cause), "{outcome:?}");
     }
-    pki.write("crl", pki.root.pem());
-    assert_eq!(handshake(&server, &good, "127.0.0.1").await.refusal(), "x509: malformed crl");
+}
+
+#[tokio::test]
+async fn certificates_and_keys_load_as_editors_save_them_and_cat_joins_them() {
+    let pki = Pki::new();
+    let read = |name| std::fs::read_to_string(pki.path(name)).expect("a file");
+    let (certificate, key, other) = (read("good.pem"), read("good-key.pem"), authority("other"));
+    for form in 0..FORMS {
+        pki.write("good.pem", saved(&certificate, form));
+        pki.write("good-key.pem", saved(&key, form));
+        pki.write(
+            "ca.pem",
+            [saved(other.pem().trim(), form), saved(&pki.root.pem(), form)].concat(),
+        );
+        assert!(pki.connect("good").await.is_served(), "{form}");
+    }
+    pki.write("ca.pem", [b"# caf\xe9\n", pki.root.pem().as_bytes(), key.as_bytes()].concat());
+    assert!(pki.connect("good").await.is_served());
+    assert_eq!(pki.reported(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_skipped_authority_is_reported_once_and_is_not_trusted() {
+    let (pki, other) = (Pki::new(), authority("other"));
+    pki.issue_by("foreign", leaf(), &other);
+    let server = pki.server(&pki.settings("good")).expect("settings");
+    pki.write("own-ca.pem", pki.root.pem());
+    let [good, foreign] = ["good", "foreign"].map(|name| {
+        pki.client(&Settings { trusted_ca_file: pki.path("own-ca.pem"), ..pki.settings(name) })
+    });
+    let prefixed = |start| other.pem().lines().map(|line| format!("{start}{line}\n")).collect();
+    let root = pki.root.pem();
+    for (before, skipped, cause) in [
+        (&*root, prefixed("# "), "commented out"),
+        (&root, prefixed("  "), "indented"),
+        (&root, prefixed("\u{a0}"), "indented"),
+        (&root, pki.revoke(1).pem().expect("text"), "has a label"),
+        (root.trim(), other.pem().replace("MII", "MMM"), "is damaged"),
+    ] {
+        pki.write("ca.pem", format!("{before}{skipped}"));
+        assert!(handshake(&server, &good, "127.0.0.1").await.is_served());
+        assert!(!handshake(&server, &foreign, "127.0.0.1").await.is_served());
+        let notes = std::mem::take(&mut *pki.notes.lock().expect("whole"));
+        let [Note { is_warning: true, fields, .. }] = &notes[..] else { panic!("{notes:?}") };
+        assert_eq!(fields[..2], [("file", pki.path("ca.pem")), ("blocks", "1".to_owned())]);
+        assert!(fields[2].1.contains(cause), "{fields:?}");
+    }
 }
 
 #[tokio::test]

@@ -138,6 +138,21 @@ impl Pki {
     }
 }
 
+/// The number of forms of [`saved`].
+pub(super) const FORMS: usize = 16;
+
+/// A text with one of four line ends, in one of the four encodings of a configuration file.
+pub(super) fn saved(text: &str, form: usize) -> Vec<u8> {
+    let text = text.replace('\n', ["\n", "\r\n", "\r", "\u{85}"][form % 4]);
+    let marked = format!("\u{feff}{text}");
+    match form / 4 {
+        0 => text.into(),
+        1 => marked.into(),
+        2 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        _ => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    }
+}
+
 pub(super) fn any() -> Algorithms {
     Algorithms::new(&[], None, None).expect("algorithms")
 }

@@ -7,7 +7,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use super::super::certificate::{self, Subject};
 use super::super::trust::Trust;
 use super::super::{revoked, uri};
-use super::fixture::{Pki, authority, key, leaf};
+use super::fixture::{FORMS, Pki, authority, key, leaf, saved};
 
 #[test]
 fn nothing_but_the_certificate_that_was_signed_is_believed() {
@@ -68,6 +68,48 @@ fn lists_of_revocations_are_read_or_refused() {
             mutate(u, &mut contents)?;
         }
         Ok(Verdict::of(&revoked::parse(&contents)))
+    });
+}
+
+#[test]
+fn joined_lists_of_revocations_all_count_or_are_refused() {
+    let pki = Pki::new();
+    let lists = [1, 2, 3].map(|serial| pki.revoke(serial));
+    fuzz("joined revocations", |u| {
+        let (count, mut file, mut is_ordinary) = (u.int_in_range(1..=3)?, Vec::new(), true);
+        for list in &lists[..count] {
+            let mut text = list.pem().expect("text");
+            let flaw = u.int_in_range(0..=24)?;
+            is_ordinary &= flaw < 20;
+            match flaw {
+                17 => text.insert_str(0, "\nListe für Zürich\n\n"),
+                18 => text.insert_str(0, &pki.root.pem()),
+                19 => text = text.replace('\n', " \n\n").trim_end().to_owned() + "\n",
+                20 => {
+                    let start = u.choose(&[" ", "\t", "# ", "> ", "\u{a0}"])?;
+                    text = text.lines().map(|line| format!("{start}{line}\n")).collect();
+                }
+                21 => text = text.replace('\n', u.choose(&[" ", "\\n", ""])?),
+                22 => text.truncate(u.int_in_range("-----BEGIN".len()..=text.len())?),
+                // The start of the file is lost.
+                23 if file.is_empty() => {
+                    text.drain(..u.choose_index(text.find("-----END").expect("an end"))?);
+                }
+                24 => {
+                    file.extend_from_slice(list.der());
+                    file.extend(u.choose(&["", "\n"])?.bytes());
+                    continue;
+                }
+                _ => {}
+            }
+            let text = if u.arbitrary()? { text.trim_end() } else { &text };
+            file.extend(saved(text, u.choose_index(FORMS)?));
+        }
+        let all = (1..=count).map(|serial| vec![serial as u8]).collect();
+        let read = revoked::parse(&file);
+        let is_right = read.as_ref().map_or(!is_ordinary, |read| *read == all);
+        assert!(is_right, "{read:?} from {}", file.escape_ascii());
+        Ok(Verdict::of(&read))
     });
 }
 
