@@ -9,7 +9,7 @@
 //! - The check of an inverted range depends on the shape of [`super::tree`].
 //!
 //! *Invariant.* While the order may differ between members, the proposer sends only entries whose
-//! result does not depend on it. See decision 111.
+//! result does not depend on it. Decision 111 lists the exceptions.
 
 use std::num::Wrapping;
 use std::sync::atomic::Ordering;
@@ -78,10 +78,13 @@ impl AuthState {
         let is_needed = |auth: &Auth| {
             let Some(role) = auth.roles.get(grant.name.as_bytes()) else { return false };
             let same_start = || role.key_permission.iter().filter(|has| has.key == *key);
+            let may_differ = self.is_order_in_doubt.load(Ordering::Relaxed)
+                || role.key_permission.len() > SORTED_STABLY;
             // A grant of the present rights at most lists them again, which the digest ignores.
             same_start().any(|has| has.range_end == *range_end && has != granted)
-                && (self.is_order_in_doubt.load(Ordering::Relaxed)
-                    || (role.key_permission.len() > SORTED_STABLY && same_start().count() > 1))
+                // The only permission with its start key is the first in every order.
+                && same_start().count() > 1
+                && may_differ
         };
         (is_valid && self.read(is_needed)).then(|| {
             let (key, range_end) = (key.clone(), range_end.clone());

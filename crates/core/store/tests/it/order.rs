@@ -120,3 +120,15 @@ fn nothing_is_revoked_or_denied_unless_the_order_may_differ() {
     compare_orders(&small);
     assert!(!is_careful(&small[0]));
 }
+
+#[test]
+fn the_only_permission_with_its_start_key_is_changed_by_one_entry() {
+    for others in [1, 12] {
+        let [member, _] = members(others);
+        member.shared().auth().doubt_role_order();
+        for rights in [1, 2] {
+            assert_eq!(member.shared().auth().revocation_before(&grant("0", "", rights)), None);
+        }
+        assert!(member.shared().auth().revocation_before(&grant("m", "", 1)).is_some());
+    }
+}

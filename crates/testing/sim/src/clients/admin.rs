@@ -51,7 +51,7 @@ pub(crate) fn replace_ann(roles: &[&str], rng: &mut Rng) -> Vec<InternalRaftRequ
     [delete, user(ANN, rng)].into_iter().chain(roles.iter().map(|role| give(ANN, role))).collect()
 }
 
-fn role(name: &str) -> InternalRaftRequest {
+pub(crate) fn role(name: &str) -> InternalRaftRequest {
     let auth_role_add = Some(AuthRoleAddRequest { name: name.into() });
     InternalRaftRequest { auth_role_add, ..Default::default() }
 }
@@ -66,7 +66,7 @@ pub(crate) fn take(user: &str, role: &str) -> InternalRaftRequest {
     InternalRaftRequest { auth_user_revoke_role: Some(revoke), ..Default::default() }
 }
 
-fn permit(role: &str, kind: Type, key: Bytes, range_end: Bytes) -> InternalRaftRequest {
+pub(crate) fn permit(role: &str, kind: Type, key: Bytes, range_end: Bytes) -> InternalRaftRequest {
     let perm = Some(Permission { perm_type: kind as i32, key, range_end });
     let grant = AuthRoleGrantPermissionRequest { name: role.into(), perm };
     InternalRaftRequest { auth_role_grant_permission: Some(grant), ..Default::default() }

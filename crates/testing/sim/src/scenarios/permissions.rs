@@ -8,6 +8,7 @@ use base::{LeaseId, MemberId, WatchId};
 use node::requests::authorization::{Decision, Purpose, decide};
 use node::requests::plan::{Entry as _, ListedKeys, Request, WatchedKeys, Way};
 use node::requests::watch;
+use proto::authpb::permission::Type;
 use proto::etcdserverpb as pb;
 use store::Response;
 use store::auth::{Auth, AuthAnswer, ROOT, Right};
@@ -60,6 +61,12 @@ pub(super) const ALL: &[Scenario] = &[
         about: "A slow client got such events after it cancelled, or after its user was replaced.",
         issue: None,
         run: stalled,
+    },
+    Scenario {
+        name: "a grant revokes first only beside an equal start key",
+        about: "Widening a role's only permission took it away, for good if the member crashed.",
+        issue: None,
+        run: widened,
     },
 ];
 
@@ -218,6 +225,48 @@ fn stalled(seed: u64) -> Report {
                 }
             }
             drop(session);
+            world.finish()
+        },
+    )
+}
+
+/// Widens a permission while the order of permissions is in doubt. All members restart after the
+/// grant's first entry, and the grant is then repeated.
+fn widened(seed: u64) -> Report {
+    const ROLE: &str = "app";
+    let permit = |kind, end: &'static str| admin::permit(ROLE, kind, "a".into(), end.into());
+    each(
+        seed,
+        [false, true],
+        |_| Plan::quiet(seed, 3),
+        |world, &has_equal_start| {
+            set_up(world)?;
+            let other = has_equal_start.then(|| permit(Type::Read, ""));
+            for entry in [admin::role(ROLE)].into_iter().chain(other) {
+                apply(world, entry)?;
+            }
+            apply(world, permit(Type::Read, "b"))?;
+            let (grant, widened) = (permit(Type::Readwrite, "b"), vec![Type::Readwrite]);
+            let interrupted = if has_equal_start { Vec::new() } else { widened.clone() };
+            for (entries_max, expected) in [(1, interrupted), (2, widened)] {
+                let leader = world.wait_for_leader()?;
+                let shared = world.member(leader).expect("the leader runs").shared();
+                shared.auth().doubt_role_order();
+                let request = grant.auth_role_grant_permission.as_ref().expect("a grant");
+                let revocation = shared.auth().revocation_before(request).map(|it| it.into_entry());
+                for entry in revocation.into_iter().chain([grant.clone()]).take(entries_max) {
+                    apply(world, entry)?;
+                }
+                settle(world)?;
+                world.restart_all()?;
+                settle(world)?;
+                for member in world.running() {
+                    let listed = member.shared().auth().read(|auth| auth.permissions_of(ROLE));
+                    let listed = listed.into_iter().flatten().filter(|it| it.range_end == "b");
+                    let rights = Vec::from_iter(listed.map(|it| it.perm_type()));
+                    ensure(rights == expected, || format!("{} has {rights:?}", member.id))?;
+                }
+            }
             world.finish()
         },
     )
