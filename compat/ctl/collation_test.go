@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/fixture"
@@ -23,11 +25,16 @@ type collatedServer struct {
 	pb.UnimplementedKVServer
 	header *pb.ResponseHeader
 	rows   []*mvccpb.KeyValue
+	// kine 0.13 rejects that option of a range.
+	lacksKeysOnly bool
 }
 
 func collate(a, b []byte) int { return bytes.Compare(bytes.ToUpper(a), bytes.ToUpper(b)) }
 
 func (s *collatedServer) Range(_ context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if request.KeysOnly && s.lacksKeysOnly {
+		return nil, status.Error(codes.Unimplemented, "keysOnly is not implemented by kine")
+	}
 	start, response := request.Key, &pb.RangeResponse{Header: s.header}
 	if key, isSuccessor := bytes.CutSuffix(start, []byte{0}); isSuccessor {
 		start = []byte(string(key) + "#")
@@ -46,8 +53,12 @@ func (s *collatedServer) Range(_ context.Context, request *pb.RangeRequest) (*pb
 
 func serveCollated(t *testing.T, clusterID uint64, rows []*mvccpb.KeyValue) explorer {
 	rows = slices.SortedFunc(slices.Values(rows), func(a, b *mvccpb.KeyValue) int { return collate(a.Key, b.Key) })
+	return (&collatedServer{header: &pb.ResponseHeader{ClusterId: clusterID, Revision: 1000}, rows: rows}).serve(t)
+}
+
+func (s *collatedServer) serve(t *testing.T) explorer {
 	listener, server := orPanic(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
-	pb.RegisterKVServer(server, &collatedServer{header: &pb.ResponseHeader{ClusterId: clusterID, Revision: 1000}, rows: rows})
+	pb.RegisterKVServer(server, s)
 	go server.Serve(listener)
 	t.Cleanup(server.Stop)
 	return newExplorer(t, listener.Addr().String())
@@ -84,4 +95,18 @@ func TestCommandsReadACollatedSource(t *testing.T) {
 		t.Errorf("%d keys are left at the destination", left)
 	}
 	serveCollated(t, 1, allRows(t, client, "/")).expect(2, export, "does not sort keys by bytes")
+}
+
+// TestMirrorCopiesFromOldKine prunes a destination that has keys, which takes every kind of read from the source.
+func TestMirrorCopiesFromOldKine(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Real)
+	client := fixture.Client(t, m)
+	putAll(t, client, "/a/1", "v", "/a/2", "v", "/m/1", "old", "/m/stale", "old")
+	kine := &collatedServer{header: &pb.ResponseHeader{Revision: 1000}, rows: allRows(t, client, "/a/"), lacksKeysOnly: true}
+	// The stand-in has no watches, so the mirror ends after its copy.
+	kine.serve(t).expect(1, []string{"make-mirror", "--prefix=/a/", "--dest-prefix=/m/", "--prune", m.Endpoint()}, "Watch")
+	if got, want := orPanic(pairsUnder(client, "/m/")), orPanic(pairsUnder(client, "/a/")); fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Errorf("the copy is %v, want %v", got, want)
+	}
 }

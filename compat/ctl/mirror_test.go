@@ -159,3 +159,30 @@ func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b 
 		t.Errorf("the mirror logged no warning: %s", mirror.stderr.String())
 	}
 }
+
+// TestCtlMirrorResumesBelowItsPrefix replays from a revision, among them one that deletes and puts the same key.
+func TestCtlMirrorResumesBelowItsPrefix(t *testing.T) {
+	harness.Parallel(t)
+	fromEach(t, func(t *testing.T, ours []string, source, dest *harness.Member, a, b *clientv3.Client) {
+		putAll(t, a, "a/again", "old", "a/gone", "old")
+		putAll(t, b, "a/gone", "old", "again", "own", "gone", "own")
+		// etcd's check for duplicate keys overlooks a range without an end.
+		first := expect.ResultOf(a.Txn(t.Context()).
+			Then(clientv3.OpDelete("a/", clientv3.WithFromKey()), clientv3.OpPut("a/again", "new")).Commit())(t)
+		fixture.MustPut(t, a, "a/last", "v")
+		replay := func(want string, flags ...string) {
+			args := []string{"make-mirror", dest.Endpoint(), "--prefix=a/", fmt.Sprint("--rev=", first.Header.Revision)}
+			mirror := startTool(t, ours, source, append(args, flags...)...)
+			defer mirror.kill()
+			expect.Eventually(t, "the destination has "+want, func() bool {
+				var found []string
+				for _, row := range expect.ResultOf(b.Get(t.Context(), "", clientv3.WithPrefix()))(t).Kvs {
+					found = append(found, fmt.Sprintf("%s=%s", row.Key, row.Value))
+				}
+				return strings.Join(found, " ") == want
+			})
+		}
+		replay("a/again=new a/last=v again=own gone=own")
+		replay("a/again=new a/last=v again=new last=v", "--no-dest-prefix")
+	})
+}

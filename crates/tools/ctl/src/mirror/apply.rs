@@ -1,6 +1,6 @@
 //! Changes the destination, in transactions of bounded size.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use proto::Rejected;
@@ -29,20 +29,24 @@ pub(super) async fn replay(
     destination: &Client,
     events: Vec<mvccpb::Event>,
 ) -> Result<(), RequestError> {
-    let mut operations = Vec::new();
-    let mut revision = 0;
-    for event in events {
-        let deleted = is_deletion(&event);
-        let pair = event.kv.unwrap_or_default();
-        let full = operations.len() >= mirror.operations_max;
-        if !operations.is_empty() && (pair.mod_revision > revision || full) {
-            commit(mirror, destination, std::mem::take(&mut operations)).await?;
+    let revision = |event: &mvccpb::Event| event.kv.as_ref().map(|pair| pair.mod_revision);
+    for events in events.chunk_by(|one, next| revision(one) == revision(next)) {
+        // A revision can delete and put one key, which the destination rejects as a duplicate. The
+        // last change of each key gives the same state.
+        let (mut changed, mut operations) = (BTreeSet::new(), Vec::new());
+        for event in events.iter().rev() {
+            let Some(pair) = event.kv.as_ref().filter(|it| changed.insert(&it.key)) else {
+                continue;
+            };
+            let (key, value) = (mirror.map.apply(&pair.key), pair.value.clone());
+            operations.push(if is_deletion(event) { delete(key) } else { put(key, value) });
         }
-        revision = pair.mod_revision;
-        let key = mirror.map.apply(&pair.key);
-        operations.push(if deleted { delete(key) } else { put(key, pair.value) });
+        operations.reverse();
+        for part in operations.chunks(mirror.operations_max) {
+            commit(mirror, destination, part.to_vec()).await?;
+        }
     }
-    commit(mirror, destination, operations).await
+    Ok(())
 }
 
 /// Commits operations in one transaction, or in as few as the destination's own limits allow,

@@ -95,7 +95,7 @@ async fn sorts_by_bytes(
     revision: i64,
 ) -> Result<bool, RequestError> {
     let mut pages = Pages::new(source, mirror.map.source());
-    (pages.keys_only, pages.revision) = (true, revision);
+    pages.revision = revision;
     let mut last = Bytes::new();
     while let Some(pair) = pages.peek().await? {
         if pair.key <= last {
@@ -165,7 +165,9 @@ async fn refuse_foreign(
 ) -> Result<(), Interrupt> {
     let mut theirs = Pages::new(source, mirror.map.source());
     let mut ours = Pages::new(destination, mirror.map.destination());
-    (theirs.keys_only, ours.keys_only) = (true, true);
+    // kine 0.13 rejects `keys_only`.
+    let is_kine = mirror.source_seen.get().is_some_and(|seen| seen.cluster_id == 0);
+    (theirs.keys_only, ours.keys_only) = (!is_kine, true);
     theirs.revision = revision;
     let (mut common, mut stale) = (0_u64, 0_u64);
     while let Some(found) = ours.peek().await.map_err(|error| Interrupt::of(DESTINATION, error))? {

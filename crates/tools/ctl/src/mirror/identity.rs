@@ -94,7 +94,8 @@ async fn is_source_itself(
 /// Reads the source's ID and revision with a key of the mirrored range, which the user may read.
 async fn of_source(mirror: &Mirror, source: &Client) -> Result<Seen, RequestError> {
     let (key, _) = mirror.map.source();
-    let request = pb::RangeRequest { key, keys_only: true, ..Default::default() };
+    // kine 0.13 rejects `keys_only`.
+    let request = pb::RangeRequest { key, ..Default::default() };
     let response = source.send_repeatable(&rpc::kv::RANGE, &request);
     let response = bounded(REQUEST_TIME_MAX, response).await?;
     let header = response.header.unwrap_or_default();

@@ -13,10 +13,9 @@ pub(super) struct Map {
 }
 
 impl Map {
-    /// Builds the map from the flags. With a start `revision`, etcdctl removes the prefix unless
-    /// another prefix is given.
-    pub(super) fn new(prefix: &str, given: &str, to_root: bool, revision: i64) -> Map {
-        let mapped = if given.is_empty() && !to_root && revision <= 1 { prefix } else { given };
+    /// Builds the map from the flags. Unlike etcdctl, it also keeps the prefix with `--rev`.
+    pub(super) fn new(prefix: &str, given: &str, to_root: bool) -> Map {
+        let mapped = if given.is_empty() && !to_root { prefix } else { given };
         Map { prefix: prefix.into(), mapped: mapped.into() }
     }
 
@@ -60,16 +59,12 @@ mod tests {
     #[test]
     fn keys_move_from_prefix_to_prefix() {
         for (map, key, mapped, owns) in [
-            (Map::new("", "", false, 0), "k", "k", true),
-            (Map::new("a/", "", false, 0), "a/k", "a/k", true),
-            (Map::new("a/", "b/", false, 0), "a/a/k", "b/a/k", true),
-            (Map::new("", "b/", false, 0), "k", "b/k", true),
-            (Map::new("a/", "", true, 0), "a/k", "k", false),
-            (Map::new("", "", true, 0), "k", "k", true),
-            // With a start revision, etcdctl drops the prefix.
-            (Map::new("a/", "", false, 5), "a/k", "k", false),
-            (Map::new("a/", "", false, 1), "a/k", "a/k", true),
-            (Map::new("a/", "b/", false, 5), "a/k", "b/k", true),
+            (Map::new("", "", false), "k", "k", true),
+            (Map::new("a/", "", false), "a/k", "a/k", true),
+            (Map::new("a/", "b/", false), "a/a/k", "b/a/k", true),
+            (Map::new("", "b/", false), "k", "b/k", true),
+            (Map::new("a/", "", true), "a/k", "k", false),
+            (Map::new("", "", true), "k", "k", true),
         ] {
             assert_eq!(map.apply(key.as_bytes()), mapped, "{map:?}");
             assert_eq!(map.owns_destination(), owns, "{map:?}");
@@ -78,10 +73,10 @@ mod tests {
 
     #[test]
     fn ranges_overlap_where_one_prefix_begins_the_other() {
-        assert!(Map::new("", "b", false, 0).overlaps());
-        assert!(Map::new("a", "ab", false, 0).overlaps());
-        assert!(Map::new("ab", "a", false, 0).overlaps());
-        assert!(Map::new("a", "", false, 0).overlaps());
-        assert!(!Map::new("a/", "b/", false, 0).overlaps());
+        assert!(Map::new("", "b", false).overlaps());
+        assert!(Map::new("a", "ab", false).overlaps());
+        assert!(Map::new("ab", "a", false).overlaps());
+        assert!(Map::new("a", "", false).overlaps());
+        assert!(!Map::new("a/", "b/", false).overlaps());
     }
 }

@@ -104,7 +104,7 @@ async fn run(call: &mut Call) -> Outcome {
         ));
     }
     let revision = values.int("rev");
-    let map = Map::new(values.text("prefix"), given, values.bool("no-dest-prefix"), revision);
+    let map = Map::new(values.text("prefix"), given, values.bool("no-dest-prefix"));
     let prunes = values.bool("prune");
     if prunes && (revision > 1 || !map.owns_destination()) {
         return Err(bad_args(
