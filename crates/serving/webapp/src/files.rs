@@ -3,14 +3,11 @@
 //! *Invariants.* A file is hashed and compressed once, at its first request, on a thread that
 //! serves no connections.
 
-use std::io::Write as _;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use grpc::Body;
-use grpc::plain::{header_items, response};
+use grpc::plain::{gzip, header_items, response};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use sha2::{Digest as _, Sha256};
 
@@ -42,9 +39,7 @@ impl Prepared {
     fn of(content: &[u8]) -> Self {
         let digest = Sha256::digest(content);
         let tag: String = digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-        let gzip = encoder.write_all(content).and_then(|()| encoder.finish()).ok();
-        let gzip = gzip.filter(|gzip| gzip.len() < content.len()).map(Bytes::from);
+        let gzip = Some(gzip::compress(content)).filter(|gzip| gzip.len() < content.len());
         Self { tag: format!("\"{tag}\""), gzip }
     }
 }
@@ -66,9 +61,9 @@ pub(crate) async fn serve(name: &str, request: &HeaderMap) -> Response<Body> {
     let mut response = Response::new(Body::Empty);
     if header_items(request, header::IF_NONE_MATCH).any(is_current) {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
-    } else if let Some(gzip) = prepared.gzip.as_ref().filter(|_| accepts_gzip(request)) {
+    } else if let Some(gzip) = prepared.gzip.as_ref().filter(|_| gzip::is_accepted(request)) {
         response = response::with_type(kind, gzip.clone());
-        response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        response.headers_mut().insert(header::CONTENT_ENCODING, gzip::ENCODING);
     } else {
         response = response::with_type(kind, content);
     }
@@ -86,14 +81,6 @@ fn content_type(name: &str) -> Option<&'static str> {
     TYPES.iter().find(|(ending, _)| name.ends_with(ending)).map(|(_, kind)| *kind)
 }
 
-fn accepts_gzip(headers: &HeaderMap) -> bool {
-    header_items(headers, header::ACCEPT_ENCODING).any(|item| {
-        let (coding, weight) = item.split_once(';').unwrap_or((item, ""));
-        let weight = weight.trim().strip_prefix("q=").and_then(|it| it.parse::<f32>().ok());
-        coding.trim().eq_ignore_ascii_case("gzip") && weight.is_none_or(|weight| weight > 0.0)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -103,16 +90,6 @@ mod tests {
         assert!(FILES.iter().any(|(name, _)| *name == "index.html"));
         for (name, _) in FILES {
             assert!(content_type(name).is_some(), "{name}");
-        }
-    }
-
-    #[test]
-    fn gzip_is_used_only_if_it_is_accepted() {
-        for (value, expected) in
-            [("br, gzip", true), ("GZIP; q=0.5", true), ("gzip;q=0", false), ("identity", false)]
-        {
-            let pair = (header::ACCEPT_ENCODING, HeaderValue::from_static(value));
-            assert_eq!(accepts_gzip(&HeaderMap::from_iter([pair])), expected, "{value}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grpc::plain::response::JSON;
-use grpc::plain::{Query, response};
+use grpc::plain::{Query, gzip, response};
 use grpc::{Body, Source};
 use http::{HeaderValue, Method, Response, StatusCode, Version, header};
 use hyper::Request;
@@ -43,7 +43,7 @@ impl Probes {
         let is_not_get = request.method() != Method::GET;
         let query = Query::of(request.uri().query());
         match path {
-            "/metrics" => show_metrics(api).await,
+            "/metrics" => show_metrics(api, gzip::is_accepted(request.headers())).await,
             "/health" if is_not_get => response::method_not_allowed("GET"),
             "/health" => health::health(api, &query).await,
             _ if health::is_probe(path) && is_not_get => response::method_not_allowed("GET"),
@@ -94,11 +94,14 @@ impl Probes {
 }
 
 /// Serves `/metrics`.
-async fn show_metrics(api: &Arc<Api>) -> Response<Body> {
-    let Some(text) = metrics::scrape(&api.scraped).await else {
+async fn show_metrics(api: &Arc<Api>, is_compressed: bool) -> Response<Body> {
+    let Some(text) = metrics::scrape(&api.scraped, is_compressed).await else {
         return response::error(StatusCode::SERVICE_UNAVAILABLE, "the server is shutting down");
     };
     let mut response = Response::new(Body::Text(text));
     response.headers_mut().insert(header::CONTENT_TYPE, METRICS);
+    if is_compressed {
+        response.headers_mut().insert(header::CONTENT_ENCODING, gzip::ENCODING);
+    }
     response
 }

@@ -37,7 +37,7 @@ pub(crate) async fn for_peer(api: &Api) -> MemberState {
 }
 
 async fn readings(api: &Api) -> Option<Readings> {
-    let scrape = telemetry::metrics::scrape(&api.scraped);
+    let scrape = telemetry::metrics::scrape(&api.scraped, false);
     let mut text = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, scrape).await.ok()??;
     let bytes = std::iter::from_fn(|| text.next_piece()).collect::<Vec<_>>().concat();
     let metrics = diagnosis::metrics::select(&String::from_utf8_lossy(&bytes)).0;

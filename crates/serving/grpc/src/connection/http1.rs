@@ -12,7 +12,9 @@ use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 
 use super::chunks::{Bypass, OwnChunks};
 use super::half_close::Requests;
@@ -48,9 +50,12 @@ pub async fn serve<F, B>(
     let (unflushed, requests) = (&Unflushed::default(), Requests::default());
     let bypass = &Bypass::default();
     let (is_stopping, is_open_ended) = (&AtomicBool::new(false), &AtomicBool::new(false));
+    // The last upgrade that a request has asked for, unless its response was 101.
+    let declined = &Mutex::new(None);
     let service = service_fn(|request: Request<Incoming>| {
         let answering = requests.begin(request.method());
         is_open_ended.store(false, Ordering::Relaxed);
+        let upgrade = request.extensions().get::<OnUpgrade>().cloned();
         let (head, body) = request.into_parts();
         let (body, unread) = unread::track(&head.headers, body);
         let response = service(Request::from_parts(head, Source::Connection(body)));
@@ -65,6 +70,9 @@ pub async fn serve<F, B>(
             let is_marked = response.extensions().get::<OpenEnded>().is_some();
             is_open_ended.store(is_marked, Ordering::Relaxed);
             let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+            if upgrade.is_some() {
+                *declined.lock() = upgrade.filter(|_| !is_upgrade);
+            }
             if (!is_reusable || is_stopping.load(Ordering::Relaxed)) && !is_upgrade {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
@@ -100,9 +108,18 @@ pub async fn serve<F, B>(
         ended = serving.as_mut() => ended,
     };
     // An error affects only this client's connection, so it is ignored.
-    let parts = connection.into_parts().filter(|_| ended.is_ok());
-    if let Some(stream) = parts.map(|parts| parts.io.into_inner().into_inner()) {
-        closing::close(stream).await;
+    let declined = declined.lock().take();
+    match (connection.into_parts(), declined) {
+        (Some(parts), _) if ended.is_ok() => {
+            closing::close(parts.io.into_inner().into_inner()).await
+        }
+        // hyper hands the stream to the upgrade at the end, whatever the response was.
+        (None, Some(upgrade)) => {
+            if let Ok(stream) = upgrade.await {
+                closing::close(TokioIo::new(stream)).await;
+            }
+        }
+        _ => {}
     }
 }
 
@@ -142,7 +159,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_can_finish_sending_a_body_that_is_answered_unread() {
-        let request = "POST / HTTP/1.1\r\nContent-Length: 2000000\r\n\r\n".to_owned();
+        let upgrade = "Connection: Upgrade\r\nUpgrade: h2c\r\n";
+        // hyper remembers an upgrade from an earlier request too.
+        let earlier = format!("GET / HTTP/1.1\r\n{upgrade}\r\n");
+        for (before, fields) in [("", ""), ("", upgrade), (&earlier, "")] {
+            let head =
+                format!("{before}POST / HTTP/1.1\r\n{fields}Content-Length: 2000000\r\n\r\n");
+            send_unread_body(head).await;
+        }
+    }
+
+    async fn send_unread_body(request: String) {
         let (near, mut far) = UnixStream::pair().expect("a pair");
         let service = |_| async { Response::new(Full::new(Bytes::from("too large"))) };
         let served = serve(net::Stream::Unix(near).into(), service, std::future::pending::<()>());

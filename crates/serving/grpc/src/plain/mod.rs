@@ -1,5 +1,6 @@
 //! Helpers for plain HTTP: query parameters and small responses.
 
+pub mod gzip;
 mod path;
 mod query;
 pub mod response;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use grpc::plain::response;
+use grpc::plain::{gzip, response};
 use grpc::{Source, Status, method, wire};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use node::requests::{Code, Rejected};
@@ -63,7 +63,7 @@ pub(super) async fn serve(
             }
         }
         "/proxy/metrics" => {
-            response::with_type(PROXY_METRICS, proxy.counts.render(proxy.cache.len()))
+            gzip::respond(request.headers(), PROXY_METRICS, proxy.counts.render(proxy.cache.len()))
         }
         path if offers_profiles && profiles::is_profile(path) => {
             profiles::serve(request.uri()).await

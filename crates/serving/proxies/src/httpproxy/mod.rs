@@ -225,7 +225,11 @@ impl Proxy {
             return own(response::bad_path());
         };
         if path.route == "/metrics" {
-            return own(response::with_type(METRICS, self.metrics.render()));
+            return own(grpc::plain::gzip::respond(
+                request.headers(),
+                METRICS,
+                self.metrics.render(),
+            ));
         }
         if port == Port::Metrics {
             return own(response::not_found());

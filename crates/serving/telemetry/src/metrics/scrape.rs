@@ -2,9 +2,9 @@
 //!
 //! *Invariants.*
 //! 1. Every response is rendered after its request arrived, so it is never stale.
-//! 2. At most one response is rendered at a time, on the blocking pool, and all requests that
-//!    arrived before rendering began share it. Many scrapers therefore barely affect writes.
-//!    (Without sharing, 5,000 concurrent scrapes raised the p99 write latency to 1.5 s.)
+//! 2. At most one response of each encoding is rendered at a time, on the blocking pool, and all
+//!    requests that arrived before rendering began share it. Many scrapers therefore barely affect
+//!    writes. (Without sharing, 5,000 concurrent scrapes raised the p99 write latency to 1.5 s.)
 //! 3. At most [`TEXTS_MAX`] responses are held for stalled readers. A new response evicts the
 //!    oldest one, which closes the connections of its readers.
 
@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use grpc::plain::gzip::compress;
 use grpc::text::{Shared, Text};
 use parking_lot::Mutex;
 
@@ -24,13 +25,16 @@ const TEXTS_MAX: usize = 16;
 /// The rendered responses that scrapers are still reading, oldest first.
 type Reading = Mutex<VecDeque<Weak<Shared>>>;
 
+/// The sequence number and the body of a response. The rendering thread holds this lock, rather
+/// than the request, because the request may be canceled.
+type Newest = tokio::sync::Mutex<(u64, Arc<Shared>)>;
+
 /// The shared state and the counters of `/metrics` requests.
 #[derive(Debug, Default)]
 pub(super) struct Scrapes {
     begun: AtomicU64,
-    /// The sequence number and the body of the newest response. The rendering thread holds this
-    /// lock, rather than the request, because the request may be canceled.
-    newest: Arc<tokio::sync::Mutex<(u64, Arc<Shared>)>>,
+    /// The newest response that is plain, and the newest that is compressed.
+    newest: [Arc<Newest>; 2],
     read: Arc<Reading>,
     pub answered: Counter,
     /// The number of requests rejected because the process is shutting down.
@@ -45,15 +49,21 @@ impl Scrapes {
     }
 
     /// Returns a response whose rendering began after this call, or `None` during shutdown.
-    async fn text(&self, render: impl FnOnce() -> String + Send + 'static) -> Option<Text> {
+    async fn text(
+        &self,
+        is_compressed: bool,
+        render: impl FnOnce() -> String + Send + 'static,
+    ) -> Option<Text> {
         let _asking = Arc::clone(&self.open);
         let begun_before = self.begun.load(Ordering::SeqCst);
-        let mut newest = Arc::clone(&self.newest).lock_owned().await;
+        let mut newest = Arc::clone(&self.newest[usize::from(is_compressed)]).lock_owned().await;
         let shared = if newest.0 <= begun_before {
             let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
             let read = Arc::clone(&self.read);
             let work = move || {
-                let shared = hold(&read, render());
+                let text = render();
+                let body = if is_compressed { compress(text.as_bytes()) } else { text.into() };
+                let shared = hold(&read, body);
                 *newest = (number, Arc::clone(&shared));
                 shared
             };
@@ -69,8 +79,8 @@ impl Scrapes {
 
 /// Stores a rendered response for its readers, and evicts the oldest response if there are too
 /// many.
-fn hold(read: &Reading, text: String) -> Arc<Shared> {
-    let shared = Arc::new(Mutex::new(text.into()));
+fn hold(read: &Reading, body: Bytes) -> Arc<Shared> {
+    let shared = Arc::new(Mutex::new(body));
     let mut read = read.lock();
     read.retain(|text| text.strong_count() > 0);
     while read.len() >= TEXTS_MAX {
@@ -83,9 +93,9 @@ fn hold(read: &Reading, text: String) -> Arc<Shared> {
 }
 
 /// Returns the response body for `/metrics`, or `None` during shutdown.
-pub async fn scrape(scraped: &Arc<Scraped>) -> Option<Text> {
+pub async fn scrape(scraped: &Arc<Scraped>, is_compressed: bool) -> Option<Text> {
     let source = Arc::clone(scraped);
-    scraped.metrics.scrapes.text(move || families::render(&source)).await
+    scraped.metrics.scrapes.text(is_compressed, move || families::render(&source)).await
 }
 
 #[cfg(test)]
@@ -101,7 +111,7 @@ mod tests {
     #[tokio::test]
     async fn a_response_is_read_in_chunks() {
         let scrapes = Scrapes::default();
-        let mut text = scrapes.text(|| "x".repeat(2 * PIECE_BYTES + 1)).await.unwrap();
+        let mut text = scrapes.text(false, || "x".repeat(2 * PIECE_BYTES + 1)).await.unwrap();
         assert_eq!(text.left(), 2 * PIECE_BYTES + 1);
         assert_eq!(read(&mut text), [PIECE_BYTES, PIECE_BYTES, 1]);
         assert_eq!(text.left(), 0);
@@ -112,7 +122,7 @@ mod tests {
         let scrapes = Scrapes::default();
         let mut texts = Vec::new();
         for _ in 0..3 * TEXTS_MAX {
-            texts.push(scrapes.text(|| "text".to_owned()).await.unwrap());
+            texts.push(scrapes.text(false, || "text".to_owned()).await.unwrap());
         }
         let readable = texts.iter_mut().map(read).filter(|pieces| !pieces.is_empty()).count();
         assert_eq!(readable, TEXTS_MAX);
@@ -131,13 +141,13 @@ mod tests {
                 String::new()
             }
         };
-        let mut first = Box::pin(scrapes.text(render));
+        let mut first = Box::pin(scrapes.text(false, render));
         while made.load(Ordering::SeqCst) == 0 {
             assert!(poll_once(first.as_mut()).is_pending());
             tokio::task::yield_now().await;
         }
         drop(first);
-        let mut second = Box::pin(scrapes.text(|| "text".to_owned()));
+        let mut second = Box::pin(scrapes.text(false, || "text".to_owned()));
         assert!(poll_once(second.as_mut()).is_pending());
         assert_eq!(scrapes.begun.load(Ordering::SeqCst), 1, "the first is still rendering");
         drop(open);
@@ -161,8 +171,11 @@ mod tests {
                     std::thread::sleep(std::time::Duration::from_millis(5));
                     number.to_string()
                 };
-                let text =
-                    scrapes.text(render).await.and_then(|mut text| text.next_piece()).unwrap();
+                let text = scrapes
+                    .text(false, render)
+                    .await
+                    .and_then(|mut text| text.next_piece())
+                    .unwrap();
                 let number: u64 = String::from_utf8_lossy(&text).parse().unwrap();
                 assert!(number > before, "{number} was rendered before the request");
             }));
