@@ -5,6 +5,7 @@
 //! 1. An object appears complete or not at all.
 //! 2. A listing includes every object whose upload was acknowledged before it began.
 //! 3. A request that failed may still have taken effect, even later.
+//! 4. A store may refuse to replace or delete an object.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};

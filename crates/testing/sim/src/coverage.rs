@@ -271,6 +271,8 @@ marks! {
     StoreRequestFailed => "requests to the store failed",
     /// A failed request to the object store took effect later.
     StoreRequestLate => "requests to the store that took effect late",
+    /// The store refused to replace or delete a young object.
+    StoreObjectLocked => "requests refused by a retention policy",
     /// A restored state was equal to the true one.
     Restored => "restores compared with the true state",
     /// A member's wall clock was set.

@@ -15,11 +15,24 @@ struct Guarded {
     refuses_listings: AtomicBool,
     refused_listings: AtomicU64,
     refuses_deletions: AtomicBool,
+    /// The time before which the objects were written that can be replaced or deleted, if not all.
+    released_ms: Mutex<Option<u64>>,
+    /// Whether each upload is sent twice, as if its first response were lost.
+    repeats_uploads: AtomicBool,
     /// The number of segments in all listings.
     listed: AtomicU64,
 }
 
 impl Guarded {
+    fn check_lock(&self, name: &str) -> Result<(), BucketError> {
+        let Some(released_ms) = *self.released_ms.lock() else { return Ok(()) };
+        let is_locked = |it: &Object| it.name == name && it.modified_ms >= released_ms;
+        match self.objects.list("")?.iter().any(is_locked) {
+            true => Err(BucketError { cause: Cause::Refused, message: "locked".to_owned() }),
+            false => Ok(()),
+        }
+    }
+
     fn count(&self, objects: &[Object]) {
         let segments = objects.iter().filter(|it| it.name.contains("/log/")).count();
         self.listed.fetch_add(segments as u64, Ordering::Relaxed);
@@ -45,11 +58,14 @@ impl Bucket for Guarded {
             self.has_refused.store(true, Ordering::Relaxed);
             return Err(BucketError { cause: Cause::Refused, message: "refused".to_owned() });
         }
-        self.objects.put(name, content)
+        self.check_lock(name)?;
+        self.objects.put(name, content)?;
+        if self.repeats_uploads.load(Ordering::Relaxed) { self.check_lock(name) } else { Ok(()) }
     }
 
     fn put_stream(&self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), BucketError> {
-        self.objects.put_stream(name, size, content)
+        self.objects.put_stream(name, size, content)?;
+        if self.repeats_uploads.load(Ordering::Relaxed) { self.check_lock(name) } else { Ok(()) }
     }
 
     fn get(&self, name: &str) -> Result<Box<dyn Read + '_>, BucketError> {
@@ -60,7 +76,9 @@ impl Bucket for Guarded {
         if self.refuses_deletions.load(Ordering::Relaxed) {
             return Err(BucketError { cause: Cause::Refused, message: "refused".to_owned() });
         }
-        self.objects.delete(names)
+        names
+            .chunks(1)
+            .try_for_each(|name| self.check_lock(&name[0]).and_then(|()| self.objects.delete(name)))
     }
 }
 
@@ -78,6 +96,8 @@ impl Site {
             refuses_listings,
             refused_listings,
             refuses_deletions: AtomicBool::default(),
+            released_ms: Mutex::default(),
+            repeats_uploads: AtomicBool::default(),
             listed: AtomicU64::default(),
         });
         (self.destination.bucket, self.may_fail) = (guarded.clone(), true);
@@ -440,6 +460,49 @@ fn segments_that_cannot_be_deleted_are_not_listed_again() {
     member.run(0..5);
     assert_eq!(member.backup.status().failing, []);
     assert!(site.archive.timeline(member.timeline()).unwrap().segments.len() < 100);
+}
+
+#[test]
+fn a_retention_policy_is_a_failure_only_if_it_outlasts_the_history() {
+    for (lock_seconds, expected) in [(15, vec![]), (1000, vec![Activity::Delete])] {
+        let mut site = Site::new();
+        let (store, mut member) = (site.guard(), site.member(1, 1, &[]));
+        *store.released_ms.lock() = Some(0);
+        member.run(["first"]);
+        store.repeats_uploads.store(true, Ordering::Relaxed);
+        for second in 0..100 {
+            let released_ms = site.time.unix_ms().saturating_sub(lock_seconds * 1000);
+            *store.released_ms.lock() = Some(released_ms);
+            // Each outage ends a merged segment, whose parts are then too young to delete.
+            *store.refused.lock() = (second % 30 == 5).then_some("/log/");
+            member.run([second]);
+        }
+        assert_eq!(member.backup.status().failing, expected);
+        let deletions = member.count(|event| matches!(event, Event::Failed(Activity::Delete, _)));
+        assert_eq!(deletions, expected.len());
+        assert_eq!(member.count(|event| matches!(event, Event::Failed(Activity::Base, _))), 0);
+        let timeline = site.archive.timeline(member.timeline()).unwrap();
+        assert_eq!(timeline.bases[0].parts.at.index > LogIndex(40), expected.is_empty());
+        assert_eq!(site.value(timeline.id, Target::Latest).unwrap(), "99");
+    }
+}
+
+#[test]
+fn an_outage_ends_for_all_members_although_no_object_can_be_replaced() {
+    let mut site = Site { base_interval: Duration::MAX, ..Site::new() };
+    let (store, mut leader) = (site.guard(), site.member(1, 1, &["a"]));
+    site.id = MemberId(2);
+    let mut follower = site.member(2, 2, &["a"]);
+    *store.released_ms.lock() = Some(0);
+    work_together(&mut leader, &mut follower);
+    for (refused, expected) in [(Some(""), vec![Activity::Upload]), (None, vec![])] {
+        *store.refused.lock() = refused;
+        leader.put("b");
+        follower.put("b");
+        (0..2).for_each(|_| work_together(&mut leader, &mut follower));
+        assert_eq!(leader.backup.status().failing, expected);
+        assert_eq!(follower.backup.status().failing, expected);
+    }
 }
 
 #[test]

@@ -53,12 +53,14 @@ pub(super) fn upload_base(
         state.image = (!state.is_stopped).then_some(image);
     }
     if is_encrypted {
-        destination.bucket.put(&keys::note_name(timeline, &base, destination), Bytes::new())?;
+        destination.put(&keys::note_name(timeline, &base, destination), Bytes::new())?;
     }
     let hash = Some(Context::new(&SHA256));
     let mut content =
         destination.encrypt(Snapshot { backup, offset: 0, hash, piece: Bytes::new() })?;
-    destination.bucket.put_stream(&base.name(timeline), size, &mut content)?;
+    let name = base.name(timeline);
+    let uploaded = destination.bucket.put_stream(&name, size, &mut content);
+    uploaded.or_else(|error| destination.unless_stored(&name, error))?;
     Ok(Some((base, size, keys_hash)))
 }
 
@@ -88,7 +90,7 @@ pub(super) fn advance(
     let name = hash.map(|hash| hash.name(stream.timeline));
     drop(state);
     if let Some(name) = name {
-        destination.bucket.put(&name, Bytes::new())?;
+        destination.put(&name, Bytes::new())?;
     }
     // The stream may have ended during the request, and its timeline with it.
     if backup.state.lock().streaming.is_some_and(|it| it.number == number) {

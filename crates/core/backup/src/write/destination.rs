@@ -1,14 +1,17 @@
 //! Writes objects to the store, and encrypts those that hold data.
+//!
+//! *Invariants.* An object's name determines its data, so no object needs to be replaced.
 
 use std::io::{self, Read};
 use std::sync::Arc;
 
 use base::ClusterId;
+use bytes::Bytes;
 use encryption::{Encryptor, Recipient};
 
 use super::Failure;
 use crate::FORMAT;
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, BucketError, Cause};
 use crate::name::{Segment, TimelineId};
 use crate::segment;
 use crate::timeline::{Descriptor, Parent};
@@ -35,6 +38,21 @@ impl Destination {
         })
     }
 
+    /// Uploads an object that fits in memory.
+    pub(super) fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
+        self.bucket.put(name, content).or_else(|error| self.unless_stored(name, error))
+    }
+
+    /// Returns the `error` of an upload, unless the store has the object. An upload is repeated if
+    /// its response is lost, and a store with a retention policy refuses that.
+    pub(super) fn unless_stored(&self, name: &str, error: BucketError) -> Result<(), BucketError> {
+        let (directory, _) = name.rsplit_once('/').unwrap_or_default();
+        let list = || self.bucket.list_after(directory, &name[..name.len() - 1]);
+        let is_stored = error.cause == Cause::Refused
+            && list().is_ok_and(|listed| listed.iter().any(|object| object.name == name));
+        if is_stored { Ok(()) } else { Err(error) }
+    }
+
     /// Uploads `timeline.json`.
     pub(super) fn put_descriptor(
         &self,
@@ -44,7 +62,7 @@ impl Destination {
     ) -> Result<(), Failure> {
         let descriptor = Descriptor { format: FORMAT, cluster: cluster.to_string(), parent };
         let content = serde_json::to_string(&descriptor)? + "\n";
-        Ok(self.bucket.put(&timeline.descriptor(), content.into())?)
+        Ok(self.put(&timeline.descriptor(), content.into())?)
     }
 
     /// Uploads a segment, and returns its size.
@@ -63,7 +81,7 @@ impl Destination {
             content = encrypted;
         }
         let size = content.len() as u64;
-        self.bucket.put(&segment.name(timeline), content.into())?;
+        self.put(&segment.name(timeline), content.into())?;
         Ok(size)
     }
 }

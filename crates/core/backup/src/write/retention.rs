@@ -57,14 +57,9 @@ pub(super) struct Review<'a> {
 }
 
 impl Review<'_> {
-    /// The names of the objects to delete.
-    pub(super) fn obsolete(&self) -> Vec<String> {
-        let mut names = self.expired();
-        names.extend(self.merged());
-        names.extend(self.old_notes());
-        names.sort_unstable();
-        names.dedup();
-        names
+    /// The parts of merged segments, and the outdated notes.
+    pub(super) fn redundant(&self) -> Vec<String> {
+        [self.merged(), self.old_notes()].concat()
     }
 
     /// The base that a note protects, if the note is still valid.
@@ -98,7 +93,8 @@ impl Review<'_> {
         horizon
     }
 
-    fn expired(&self) -> Vec<String> {
+    /// The history that is older than the retention.
+    pub(super) fn expired(&self) -> Vec<String> {
         let Timeline { id, bases, segments, hashes, setbacks, .. } = self.timeline;
         let (Some(retention), Some(oldest)) = (self.retention, bases.first()) else {
             return Vec::new();

@@ -83,7 +83,7 @@ impl Stream {
         let marks: Vec<_> = backup.marks.lock().after(from.index).collect();
         let setback = backup.marks.lock().setback;
         if let Some(setback) = setback {
-            to.bucket.put(&setback.name(self.timeline), bytes::Bytes::new())?;
+            to.put(&setback.name(self.timeline), bytes::Bytes::new())?;
             backup.marks.lock().setback.take_if(|waiting| *waiting == setback);
         }
         let Some(last) = marks.last().map(|it| it.mark) else { return Ok(Step::Complete) };

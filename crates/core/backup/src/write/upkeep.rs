@@ -1,7 +1,9 @@
 //! The worker that keeps a timeline restorable and small while this member uploads to it.
 //!
 //! *Invariants.* Each review decides from a fresh listing, not from memory. So a new base follows
-//! whatever has broken the log: an outage, a lost upload, or somebody else's deletion.
+//! whatever has broken the log: an outage, a lost upload, or somebody else's deletion. A deletion
+//! counts as a failure only if it is of expired history. A store with a retention policy refuses to
+//! delete the other objects, because they are young.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use super::destination::Destination;
 use super::retention::{Ages, Review};
 use super::state::{Activity, Backup, ObjectOrigin, Restorable, Streaming};
 use super::{Event, Failure, Source, keys, millis, tail};
-use crate::bucket::{Cause, Object};
+use crate::bucket::{BucketError, Cause, Object};
 use crate::name::{Base, Note, Segment, TimelineId, WRITERS, parse_writer};
 use crate::record;
 use crate::timeline::{Listed, Timeline};
@@ -42,6 +44,10 @@ const HASH_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// How long the object of a writer stays. A member that still runs writes its object again.
 const WRITER_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The longest time between two searches for expired history while young objects cannot be deleted.
+/// Segments are not merged then, so the listing is long.
+const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
 /// Uploads bases, hashes and merged segments, and deletes what is no longer needed.
 pub struct Upkeep {
@@ -80,6 +86,8 @@ struct Refused {
     timeline: TimelineId,
     name: String,
     notes: Vec<Note>,
+    is_expired: bool,
+    at: Moment,
 }
 
 impl Upkeep {
@@ -199,7 +207,7 @@ impl Upkeep {
     }
 
     fn review(&mut self, stream: Streaming, now: Moment) -> Result<(), Failure> {
-        let prunes = self.is_pruning_due(now) && !self.is_still_refused(stream.timeline)?;
+        let prunes = self.is_pruning_due(now) && !self.is_still_refused(stream.timeline, now)?;
         let (bucket, id) = (&*self.destination.bucket, stream.timeline);
         let timeline = if prunes { Timeline::list(bucket, id)? } else { self.list_recent(stream)? };
         let listed = bucket.list(&id.notes())?;
@@ -265,10 +273,14 @@ impl Upkeep {
     }
 
     /// Repeats a refused deletion with one object, which saves listing all that cannot be deleted.
-    fn is_still_refused(&self, id: TimelineId) -> Result<bool, Failure> {
+    fn is_still_refused(&self, id: TimelineId, now: Moment) -> Result<bool, Failure> {
         let Some(refused) = self.refused.as_ref().filter(|it| it.timeline == id) else {
             return Ok(false);
         };
+        let is_due = |it: Duration| now.since(refused.at) >= EXPIRY_INTERVAL_MAX.min(it / 2);
+        if !refused.is_expired && self.backup.settings.retention.is_some_and(is_due) {
+            return Ok(false);
+        }
         let listed = self.destination.bucket.list(&id.notes())?;
         let mut notes = listed.iter().filter_map(|it| Note::parse(id, &it.name));
         if notes.any(|it| matches!(it, Note::Restoring { .. }) && !refused.notes.contains(&it)) {
@@ -277,7 +289,9 @@ impl Upkeep {
         let Err(error) = self.destination.bucket.delete(std::slice::from_ref(&refused.name)) else {
             return Ok(false);
         };
-        self.backup.note(&*self.source, Activity::Delete, Err(error.message));
+        if refused.is_expired {
+            self.backup.note(&*self.source, Activity::Delete, Err(error.message));
+        }
         Ok(true)
     }
 
@@ -358,24 +372,41 @@ impl Upkeep {
         let ages = self.ages.advance(self.backup.clock.now(), notes);
         let is_settled = |segment: &Listed<Segment>| seen.contains(&segment.parts);
         let review = Review { timeline, notes, ages, now_ms, retention, is_settled: &is_settled };
-        let mut names = review.obsolete();
-        names.extend(keys::obsolete(timeline, note_objects));
+        let (expired, mut redundant) = (review.expired(), BTreeSet::from_iter(review.redundant()));
+        redundant.extend(keys::obsolete(timeline, note_objects));
+        expired.iter().for_each(|name| _ = redundant.remove(name));
+        let objects = timeline.segments.iter().map(|it| &it.object).chain(note_objects);
+        let mut objects =
+            Vec::from_iter(objects.filter(|it| redundant.contains(&it.name)).cloned());
         if !std::mem::replace(&mut self.are_writers_pruned, true) {
             let writers = self.destination.bucket.list(WRITERS).unwrap_or_default().into_iter();
             let cutoff = now_ms.saturating_sub(millis(WRITER_LIFETIME));
-            let old =
-                writers.filter(|it| it.modified_ms < cutoff && parse_writer(&it.name).is_some());
-            names.extend(old.map(|object| object.name));
+            let is_old = |it: &Object| it.modified_ms < cutoff && parse_writer(&it.name).is_some();
+            objects.extend(writers.filter(is_old));
         }
-        let result = if names.is_empty() { Ok(()) } else { self.destination.bucket.delete(&names) };
-        let is_refused = result.as_ref().is_err_and(|error| error.cause == Cause::Refused);
-        let name = names.first().filter(|_| is_refused).cloned();
-        self.refused =
-            name.map(|name| Refused { timeline: timeline.id, name, notes: notes.to_vec() });
-        if result.is_ok() && !names.is_empty() {
+        // A deletion ends at the first refusal, and a retention policy releases the oldest first.
+        objects.sort_by_key(|object| object.modified_ms);
+        let redundant = Vec::from_iter(objects.into_iter().map(|object| object.name));
+        let (expiry, tidying) = (self.delete(&expired), self.delete(&redundant));
+        let is_refused = |result: &Result<(), BucketError>| {
+            result.as_ref().is_err_and(|error| error.cause == Cause::Refused)
+        };
+        let is_expired = is_refused(&expiry);
+        let name = match is_expired {
+            true => expired.first(),
+            false => redundant.last().filter(|_| is_refused(&tidying)),
+        };
+        let (timeline, notes, at) = (timeline.id, notes.to_vec(), self.backup.clock.now());
+        self.refused = name.cloned().map(|name| Refused { timeline, name, notes, is_expired, at });
+        self.backup.note(&*self.source, Activity::Delete, expiry.map_err(|error| error.message));
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), BucketError> {
+        if !names.is_empty() {
+            self.destination.bucket.delete(names)?;
             self.source.event(Event::Pruned(names.len()));
         }
-        self.backup.note(&*self.source, Activity::Delete, result.map_err(|error| error.message));
+        Ok(())
     }
 }
 

@@ -233,7 +233,13 @@ impl Uploader {
         let is_listed = bucket.list(WRITERS)?.iter().any(|object| object.name == name);
         // Only a write shows that a failure is over.
         if !is_listed || is_failing {
-            bucket.put(&name, Bytes::new())?;
+            bucket.put(&name, Bytes::new()).or_else(|error| match error.cause {
+                // A store with a retention policy refuses to replace an object.
+                crate::Cause::Refused if is_listed => {
+                    bucket.put(&writer_name(self.rng.next_u64() as u32), Bytes::new())
+                }
+                _ => Err(error),
+            })?;
         }
         self.roster.forget_strangers();
         self.backup.state.lock().probed = Some(self.backup.clock.now());

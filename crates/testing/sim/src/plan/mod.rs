@@ -296,6 +296,8 @@ pub struct Backups {
     pub outage_one_in: u64,
     /// Whether the store refuses deletions at times.
     pub refuses_deletions: bool,
+    /// For how long the store refuses to replace or delete a new object, also after the faults.
+    pub lock: Duration,
     /// Whether members get no reports at times, so that several of them upload.
     pub withholds_reports: bool,
     /// Whether a second cluster with the same IDs backs up to the same location.
@@ -478,6 +480,7 @@ impl Plan {
             fail_one_in: *rng.pick(&[0, 100, 20, 5]),
             outage_one_in: *rng.pick(&[0, 6, 12]),
             refuses_deletions: rng.one_in(4),
+            lock: Duration::from_secs([0, 5, 0, 3_600][(seed % 4) as usize]),
             withholds_reports: rng.one_in(2),
             has_neighbour: rng.one_in(4),
         };

@@ -2,12 +2,13 @@
 //!
 //! *Invariants.* It keeps the promises of [`Bucket`], and no others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::sync::Arc;
+use std::time::Duration;
 
 use backup::{Bucket, BucketError, Cause, MemoryBucket, Object, TimelineId};
-use base::Rng;
+use base::{Clock, Moment, Rng};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -45,6 +46,11 @@ pub(super) struct Faulty {
     /// The objects, without faults.
     pub(super) objects: Arc<MemoryBucket>,
     pub(super) state: Mutex<State>,
+    clock: Arc<dyn Clock>,
+    /// For how long a new object cannot be replaced or deleted.
+    lock: Duration,
+    /// When the lock of each object ends.
+    locked_until: Mutex<BTreeMap<String, Moment>>,
 }
 
 fn failure(cause: Cause) -> BucketError {
@@ -52,26 +58,42 @@ fn failure(cause: Cause) -> BucketError {
 }
 
 impl Faulty {
-    pub(super) fn new(objects: Arc<MemoryBucket>, seed: u64) -> Self {
+    pub(super) fn new(
+        objects: Arc<MemoryBucket>,
+        clock: Arc<dyn Clock>,
+        lock: Duration,
+        seed: u64,
+    ) -> Self {
         let (trouble, coverage, timelines, late) = Default::default();
         let state = State { trouble, coverage, segments: 0, timelines, rng: Rng::new(seed), late };
-        Self { objects, state: Mutex::new(state) }
+        Self { objects, state: Mutex::new(state), clock, lock, locked_until: Mutex::default() }
     }
 
     /// Lets each late request take effect with a chance of one in `times`.
-    pub(super) fn land(&self, times: u64) -> Result<(), BucketError> {
+    pub(super) fn land(&self, times: u64) {
         let State { late, rng, coverage, .. } = &mut *self.state.lock();
         for change in late.extract_if(.., |_| rng.one_in(times)) {
             coverage.add(Mark::StoreRequestLate);
-            self.execute(change)?;
+            let _locked = self.execute(change);
         }
-        Ok(())
     }
 
+    /// Fails at the first object that is locked.
     fn execute(&self, change: Change) -> Result<(), BucketError> {
+        let (now, mut locked_until) = (self.clock.now(), self.locked_until.lock());
+        let check = |name: &String| match locked_until.get(name) {
+            Some(until) if now < *until => Err(failure(Cause::Refused)),
+            _ => Ok(()),
+        };
         match change {
-            Change::Put(name, content) => self.objects.put(&name, content),
-            Change::Delete(names) => self.objects.delete(&names),
+            Change::Put(name, content) => {
+                check(&name)?;
+                locked_until.insert(name.clone(), now + self.lock);
+                self.objects.put(&name, content)
+            }
+            Change::Delete(names) => names
+                .chunks(1)
+                .try_for_each(|name| check(&name[0]).and_then(|()| self.objects.delete(name))),
         }
     }
 
@@ -92,7 +114,11 @@ impl Faulty {
         };
         let timeline = |name: &String| name.split('/').find_map(|it| it.parse::<TimelineId>().ok());
         self.state.lock().timelines.extend(names.iter().filter_map(timeline));
-        let Err(error) = self.admit() else { return self.execute(change) };
+        let Err(error) = self.admit() else {
+            let result = self.execute(change);
+            self.state.lock().coverage.add_if(result.is_err(), Mark::StoreObjectLocked);
+            return result;
+        };
         let mut state = self.state.lock();
         if state.trouble.is_down || state.rng.one_in(3) {
             return Err(error);
@@ -102,6 +128,10 @@ impl Faulty {
         }
         match state.rng.one_in(2) {
             true => state.late.push(change),
+            // The client repeats an upload whose response is lost, and the lock refuses that.
+            false if !self.lock.is_zero() && matches!(change, Change::Put(..)) => {
+                return self.execute(change).and(Err(failure(Cause::Refused)));
+            }
             false => self.execute(change)?,
         }
         Err(error)

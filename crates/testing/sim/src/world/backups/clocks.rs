@@ -3,14 +3,15 @@
 //! *Invariants checked.*
 //! 1. A time gives the state at that true time, or candidates that include it.
 //! 2. Retention deletes nothing early.
-//! 3. Once the clocks are right, everything that was written before expires.
+//! 3. Once the clocks are right, everything that was written before expires. If the store locks it
+//!    for longer, a member reports that.
 //!
 //! The first two need a right clock somewhere, which [`WallClocks::Arbitrary`] lacks.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use backup::{Report, TimelineId};
+use backup::{Activity, Report, TimelineId};
 use base::{LogIndex, MemberId, Moment, Rng};
 
 use super::{TICK, wrong};
@@ -131,7 +132,13 @@ impl World {
         let (bucket, until) = (site.archive.bucket.clone(), self.now() + EXPIRY_TIME_MAX);
         let mut old = bucket.list(&id.to_string()).map_err(wrong)?;
         old.retain(|object| !object.name.ends_with("timeline.json"));
+        let is_locked = site.plan.lock > EXPIRY_TIME_MAX;
         while let Some(object) = old.first() {
+            let is_reported = (self.running().filter_map(|member| member.backups.as_ref()))
+                .any(|workers| workers.backup.status().failing.contains(&Activity::Delete));
+            if is_locked && is_reported {
+                return Ok(());
+            }
             if self.now() >= until {
                 return Err(Failure::Liveness(format!("{} does not expire", object.name)));
             }

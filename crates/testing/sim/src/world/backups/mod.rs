@@ -1,9 +1,9 @@
 //! Members that back up the cluster continuously, to an object store with faults.
 //!
 //! *Invariants checked.* 1. What a member reports as restorable is in the store. 2. No member takes
-//! its own cluster's objects for another's. 3. After the faults, the backup catches up. 4. A
-//! second cluster with the same IDs can use the location at the same time, and neither cluster
-//! changes a timeline of the other. Restores have their own checks: see [`restores`].
+//! its own cluster's objects for another's. 3. After the faults, the backup catches up and is
+//! healthy. 4. A second cluster with the same IDs can use the location at the same time, and
+//! neither cluster changes a timeline of the other. Restores have their own checks: [`restores`].
 //!
 //! *Absent.* Encryption, whose keys are random. Each turn of a worker is one event, so two turns
 //! never overlap.
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Archive, Bucket, MemoryBucket, TimelineId};
+use backup::{Activity, Archive, Bucket, MemoryBucket, TimelineId};
 use base::{Clock, LogIndex, MemberId, Moment};
 
 use super::{Failure, World, within};
@@ -116,7 +116,8 @@ fn content(bucket: &dyn Bucket, name: &str) -> Result<Vec<u8>, Failure> {
 impl World {
     pub(super) fn add_site(&mut self, plan: Backups) {
         let clock = Arc::new(Skewed::new(&self.time, Duration::ZERO, 0));
-        let bucket = Faulty::new(Arc::new(MemoryBucket::new(clock.clone())), self.rng.next_u64());
+        let objects = Arc::new(MemoryBucket::new(clock.clone()));
+        let bucket = Faulty::new(objects, clock.clone(), plan.lock, self.rng.next_u64());
         let objects = Arc::clone(&bucket.objects) as Arc<dyn Bucket>;
         self.site = Some(Site {
             plan,
@@ -156,7 +157,12 @@ impl World {
         let mut neighbour = Self::new(plan);
         if let Some(other) = &mut neighbour.site {
             let objects = Arc::clone(&site.bucket.objects);
-            other.bucket = Arc::new(Faulty::new(objects, self.rng.next_u64()));
+            other.bucket = Arc::new(Faulty::new(
+                objects,
+                other.clock.clone(),
+                site.plan.lock,
+                self.rng.next_u64(),
+            ));
             other.archive.bucket = Arc::clone(&site.archive.bucket);
         }
         site.neighbour = Some(Box::new(neighbour));
@@ -206,7 +212,7 @@ impl World {
             }
             Event::Tick => {
                 self.plan_backup(TICK, Event::Tick);
-                self.change_store_faults()?;
+                self.change_store_faults();
                 self.change_clocks();
                 self.check_retention()?;
                 if let Some(site) = self.site.as_mut().filter(|site| site.neighbour.is_some())
@@ -245,11 +251,15 @@ impl World {
         let (pause, events) = workers.turn(worker, sight);
         let has_merged = worker == Worker::Upkeep && segments(self) > before;
         self.coverage.add_if(has_merged, Mark::BackupMerged);
+        let has_retention = self.plan.backups.is_some_and(|it| it.settings.retention.is_some());
         for event in events {
             self.trace(|| format!("{id} backup: {event:?}"));
             match event {
                 backup::Event::Began { parent: Some(parent), .. } => {
                     return Err(wrong(format!("{id} leaves its own timeline: {parent:?}")));
+                }
+                backup::Event::Failed(Activity::Delete, _) if !has_retention => {
+                    return Err(wrong(format!("{id} reports a deletion, but nothing expires")));
                 }
                 backup::Event::Resumed(..) => self.coverage.add(Mark::BackupResumed),
                 backup::Event::Gap(..) => self.coverage.add(Mark::BackupGap),
@@ -262,9 +272,9 @@ impl World {
         Ok(pause)
     }
 
-    fn change_store_faults(&mut self) -> Result<(), Failure> {
+    fn change_store_faults(&mut self) {
         let (now, rng) = (self.time.now(), &mut self.rng);
-        let Some(site) = self.site.as_mut().filter(|site| site.has_faults) else { return Ok(()) };
+        let Some(site) = self.site.as_mut().filter(|site| site.has_faults) else { return };
         let Backups { fail_one_in, outage_one_in, .. } = site.plan;
         if now >= site.down_until && outage_one_in > 0 && rng.one_in(outage_one_in) {
             let longest = *rng.pick(&[TICK * 4, OUTAGE_MAX]);
@@ -274,7 +284,7 @@ impl World {
         let refuses_deletions = site.plan.refuses_deletions && rng.one_in(2);
         let trouble = Trouble { fail_one_in, is_down: now < site.down_until, refuses_deletions };
         site.bucket.state.lock().trouble = trouble;
-        site.bucket.land(4).map_err(wrong)
+        site.bucket.land(4);
     }
 
     /// Passes each member the reports of those that it can reach, and checks what they claim.
@@ -306,7 +316,7 @@ impl World {
     /// Ends the faults of the store, and waits until everything that is applied can be restored.
     /// Returns the timeline, or `None` if all members with a backup were removed.
     fn catch_up(&mut self) -> Result<Option<TimelineId>, Failure> {
-        self.heal_store()?;
+        self.heal_store();
         let members = self.cluster_members().unwrap_or_default();
         let until = self.now() + CATCH_UP_TIME_MAX;
         loop {
@@ -316,7 +326,12 @@ impl World {
                 return Ok(None);
             };
             let applied = self.history.log.entries.keys().next_back().copied().unwrap_or_default();
-            let is_done = |it: &backup::Status| it.lag.is_zero() && it.timeline == all[0].timeline;
+            // Only expired history counts for a deletion, and `check_expiry` judges that.
+            let is_done = |it: &backup::Status| {
+                it.lag.is_zero()
+                    && it.timeline == all[0].timeline
+                    && it.failing.iter().all(|activity| *activity == Activity::Delete)
+            };
             if let Some(timeline) = all[0].timeline
                 && all.iter().all(is_done)
                 && site.restorable(timeline)? >= applied
@@ -332,11 +347,11 @@ impl World {
         }
     }
 
-    fn heal_store(&mut self) -> Result<(), Failure> {
-        let Some(site) = &mut self.site else { return Ok(()) };
+    fn heal_store(&mut self) {
+        let Some(site) = &mut self.site else { return };
         (site.has_faults, site.withholds_reports) = (false, false);
         site.bucket.state.lock().trouble = Trouble::default();
-        site.bucket.land(1).map_err(wrong)
+        site.bucket.land(1);
     }
 
     /// Ends a run with `--backup`: heals and checks the cluster, and then checks its backup.
@@ -346,7 +361,7 @@ impl World {
 
     /// Heals the cluster, and restores its timelines. Returns the current one.
     fn check_backups(&mut self) -> Result<Option<TimelineId>, Failure> {
-        self.heal_store()?;
+        self.heal_store();
         self.finish()?;
         let current = self.catch_up()?;
         let Some(mut site) = self.site.take() else { return Ok(None) };
