@@ -6,10 +6,12 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
-use tokio::time::timeout;
+use rustls::sign::SingleCertAndKey;
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
 use super::authority::Authority;
+use super::file::Readers;
 use super::keys::{Keys, Side};
 use super::names::Algorithms;
 use super::refused::{HandshakeError, reworded};
@@ -21,9 +23,10 @@ use crate::stream::Stream;
 /// Performs TLS handshakes with servers, and rejects servers that are not trusted.
 pub struct Client {
     /// The client certificate, or `None` if there is no certificate to present.
-    keys: Option<Keys>,
+    keys: Option<Arc<Keys>>,
     /// The trusted CAs, or `None` if every server is trusted.
-    authority: Option<Authority>,
+    authority: Option<Arc<Authority>>,
+    readers: Readers,
     verifier: Verifier,
     server_name: String,
     algorithms: Algorithms,
@@ -62,8 +65,9 @@ impl Client {
         let authority = (!settings.trusts_any_server)
             .then(|| Authority::open(&settings.trusted_ca_file, report));
         Ok(Self {
-            keys,
-            authority: authority.transpose()?,
+            keys: keys.map(Arc::new),
+            authority: authority.transpose()?.map(Arc::new),
+            readers: Readers::new(),
             verifier: Verifier::new(settings, algorithms),
             server_name: settings.server_name.clone(),
             algorithms: algorithms.clone(),
@@ -73,16 +77,20 @@ impl Client {
 
     /// The last valid certificates and CAs. Changed files are reloaded.
     pub fn loaded(&self) -> Vec<Loaded> {
-        let presented = self.keys.iter().flat_map(Keys::loaded);
-        presented.chain(self.authority.iter().flat_map(Authority::loaded)).collect()
+        let presented = self.keys.iter().flat_map(|it| it.loaded());
+        presented.chain(self.authority.iter().flat_map(|it| it.loaded())).collect()
     }
 
-    fn config(&self, verifier: Arc<Verifier>) -> Result<Arc<ClientConfig>, rustls::Error> {
+    fn config(
+        &self,
+        keys: Option<Arc<SingleCertAndKey>>,
+        verifier: Arc<Verifier>,
+    ) -> Result<Arc<ClientConfig>, rustls::Error> {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
             .with_protocol_versions(&self.algorithms.versions)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let mut config = match self.keys.as_ref().and_then(|keys| keys.current().ok()) {
+        let mut config = match keys {
             None => builder.with_no_client_auth(),
             Some(keys) => builder.with_client_cert_resolver(keys),
         };
@@ -99,12 +107,18 @@ impl Client {
             let text = format!("tls: {name:?} is not a valid host name or IP address");
             io::Error::new(io::ErrorKind::InvalidInput, HandshakeError::Other(text))
         })?;
-        let verifier = self.verifier.trusting(self.authority.as_ref().map(Authority::current));
-        let config = self.config(Arc::clone(&verifier)).map_err(io::Error::other)?;
-        let handshake = TlsConnector::from(config).connect(name, ReadAhead::new(stream));
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
         let timed_out =
-            || io::Error::new(io::ErrorKind::TimedOut, "net/http: TLS handshake timeout");
-        let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| timed_out())?;
+            |_| io::Error::new(io::ErrorKind::TimedOut, "net/http: TLS handshake timeout");
+        let (keys, authority) = (self.keys.clone(), self.authority.clone());
+        let read =
+            move || (keys.and_then(|it| it.current().ok()), authority.map(|it| it.current()));
+        let (keys, trust) =
+            timeout_at(deadline, self.readers.run(read)).await.map_err(timed_out)??;
+        let verifier = self.verifier.trusting(trust);
+        let config = self.config(keys, Arc::clone(&verifier)).map_err(io::Error::other)?;
+        let handshake = TlsConnector::from(config).connect(name, ReadAhead::new(stream));
+        let result = timeout_at(deadline, handshake).await.map_err(timed_out)?;
         let stream = result.map_err(|error| reworded(error, |it| verifier.explain(it)))?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }

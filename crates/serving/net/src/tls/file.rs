@@ -1,14 +1,20 @@
 //! Caches a value that is parsed from files, and reloads it when the files change.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
+
+use tokio::sync::Semaphore;
 
 use super::{Note, TlsError};
 
 /// The maximum size of a certificate, key or revocation list file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// The most threads that read files for one server or client.
+const READERS_MAX: usize = 8;
 
 /// A file that changed within this time may change again without its timestamp changing.
 const RECENT: Duration = Duration::from_secs(2);
@@ -94,7 +100,26 @@ impl<T> Reloaded<T> {
     }
 }
 
-fn stamp(path: &str) -> std::io::Result<Stamp> {
+/// Runs the file accesses of handshakes on blocking threads. A slow mount then delays only new
+/// connections, and not the other tasks of their thread, such as a member's pump.
+pub(super) struct Readers(Arc<Semaphore>);
+
+impl Readers {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(READERS_MAX)))
+    }
+
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        // The thread holds the permit, because it may outlive its handshake.
+        let permit = Arc::clone(&self.0).acquire_owned().await;
+        Ok(tokio::task::spawn_blocking(move || (read(), permit).0).await?)
+    }
+}
+
+fn stamp(path: &str) -> io::Result<Stamp> {
     let metadata = fs::metadata(path)?;
     Ok(Stamp {
         changed_seconds: metadata.ctime(),
@@ -113,6 +138,21 @@ pub(super) fn contents(path: &str) -> Result<Vec<u8>, TlsError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_reader_counts_until_its_file_responds() {
+        use futures_util::FutureExt as _;
+
+        let (readers, mount) = (Readers::new(), Arc::new(std::sync::Barrier::new(READERS_MAX + 1)));
+        for _ in 0..READERS_MAX {
+            let mount = Arc::clone(&mount);
+            // The handshake is cancelled after it has started its thread.
+            assert!(readers.run(move || mount.wait()).now_or_never().is_none());
+        }
+        assert_eq!(readers.0.available_permits(), 0);
+        mount.wait();
+        assert_eq!(readers.run(|| 1).await.expect("runs"), 1);
+    }
 
     #[test]
     fn a_file_that_keeps_its_time_of_writing_is_seen_to_change() {

@@ -16,6 +16,7 @@
 //!    While the CA file is invalid, the previous CAs remain trusted.
 //! 3. Every handshake has a timeout. It is cancelled sooner only if newer ones have taken all
 //!    [`handshake_slots`] of its kind of port, and a grace period has passed since.
+//! 4. A handshake never waits for a file on the thread that polls it.
 //!
 //! *Absent.* Logging: callers log [`Note`] and [`Refused`]. Session resumption. Cipher suites
 //! without forward secrecy or authenticated encryption, which rustls does not have.

@@ -11,6 +11,7 @@ use tokio_rustls::LazyConfigAcceptor;
 
 use super::authority::Authority;
 use super::certificate::{self, Subject};
+use super::file::Readers;
 use super::handshakes::Handshakes;
 use super::keys::{Keys, Side};
 use super::names::Algorithms;
@@ -31,12 +32,13 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Performs TLS handshakes with clients, and rejects clients that fail the configured checks.
 pub struct Server {
-    keys: Keys,
+    keys: Arc<Keys>,
     /// The separate certificate for outgoing connections. Here it is only checked and listed.
     client_keys: Option<Keys>,
     /// The trusted CAs, or `None` if clients need no certificate.
-    authority: Option<Authority>,
+    authority: Option<Arc<Authority>>,
     revoked: Option<Arc<Revoked>>,
+    readers: Readers,
     verifier: Verifier,
     checks_client_address: bool,
     names_by_uri: bool,
@@ -76,11 +78,12 @@ impl Server {
             .demands_certificates()
             .then(|| Authority::open(&settings.trusted_ca_file, report));
         let server = Self {
-            keys,
+            keys: Arc::new(keys),
             client_keys,
-            authority: authority.transpose()?,
+            authority: authority.transpose()?.map(Arc::new),
             revoked: (!settings.crl_file.is_empty())
                 .then(|| Arc::new(Revoked::of(&settings.crl_file))),
+            readers: Readers::new(),
             verifier: Verifier::new(settings, algorithms),
             checks_client_address: settings.checks_client_address,
             names_by_uri: settings.names_by_uri,
@@ -91,19 +94,14 @@ impl Server {
             hello_timeout: HANDSHAKE_TIMEOUT,
             completion_timeout: COMPLETION_TIMEOUT,
         };
-        server.config(None, server.verifier())?;
+        server.config(None, None)?;
         Ok(server)
     }
 
     /// The last valid certificates and CAs. Changed files are reloaded.
     pub fn loaded(&self) -> Vec<Loaded> {
-        let presented = self.client_keys.iter().chain([&self.keys]).flat_map(Keys::loaded);
-        presented.chain(self.authority.iter().flat_map(Authority::loaded)).collect()
-    }
-
-    /// Returns the verifier for a new connection, if clients need a certificate.
-    fn verifier(&self) -> Option<Arc<Verifier>> {
-        Some(self.verifier.trusting(Some(self.authority.as_ref()?.current())))
+        let presented = self.client_keys.iter().chain([&*self.keys]).flat_map(Keys::loaded);
+        presented.chain(self.authority.iter().flat_map(|it| it.loaded())).collect()
     }
 
     /// Returns the rustls configuration for a new connection.
@@ -167,7 +165,10 @@ impl Server {
         let server_name = start.client_hello().server_name().unwrap_or_default().to_owned();
         let named = |refused| Refused { server_name: server_name.clone(), ..refused };
         let unusable = |error: TlsError| named(Refused::new(Reason::OwnFiles, error.0));
-        let (keys, verifier) = (self.keys.current(), self.verifier());
+        let (keys, authority) = (Arc::clone(&self.keys), self.authority.clone());
+        let read = move || (keys.current(), authority.map(|it| it.current()));
+        let (keys, trust) = self.readers.run(read).await?;
+        let verifier = trust.map(|trust| self.verifier.trusting(Some(trust)));
         let config = self.config(keys.clone().ok(), verifier.clone()).map_err(unusable)?;
         let stream = start.into_stream(config).await;
         keys.map_err(unusable)?;
@@ -209,8 +210,7 @@ impl Server {
         }
         if let Some(revoked) = &self.revoked {
             let (revoked, chain) = (Arc::clone(revoked), chain.to_vec());
-            // Parsing a long list is slow, and must not block this executor's other connections.
-            let checked = tokio::task::spawn_blocking(move || revoked.check(&chain)).await;
+            let checked = self.readers.run(move || revoked.check(&chain)).await;
             let checked = checked.map_err(|error| refused(Reason::Other, error.to_string()))?;
             checked.map_err(|(reason, error)| refused(reason, error.0))?;
         }

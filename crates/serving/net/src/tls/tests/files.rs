@@ -163,6 +163,37 @@ async fn files_that_are_replaced_hold_for_the_next_connection() {
     assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
 }
 
+/// Reading a named pipe blocks until the test writes to it, which it does only after this thread
+/// has run another task. A handshake that read on this thread would never end.
+#[tokio::test]
+async fn a_handshake_waits_for_a_file_on_another_thread() {
+    use rustix::fs::{Mode, OFlags, open};
+
+    for name in ["server.pem", "server-ca.pem", "crl", "good-key.pem", "ca.pem"] {
+        let pki = Pki::new();
+        pki.issue("server", leaf());
+        pki.write("server-ca.pem", pki.root.pem());
+        pki.write("crl", pki.revoke(1).der());
+        let (trusted_ca_file, crl_file) = (pki.path("server-ca.pem"), pki.path("crl"));
+        let server = pki.server(&Settings { trusted_ca_file, crl_file, ..pki.settings("server") });
+        let (server, client) = (server.expect("settings"), pki.client(&pki.settings("good")));
+        let (path, contents) = (pki.path(name), std::fs::read(pki.path(name)).expect("a file"));
+        std::fs::remove_file(&path).expect("removed");
+        assert!(std::process::Command::new("mkfifo").arg(&path).status().expect("runs").success());
+        let deliver = async {
+            // This succeeds once the handshake has opened the pipe.
+            loop {
+                match open(&path, OFlags::WRONLY | OFlags::NONBLOCK, Mode::empty()) {
+                    Ok(pipe) => break rustix::io::write(pipe, &contents).expect("written"),
+                    Err(_) => tokio::time::sleep(Duration::from_millis(1)).await,
+                }
+            }
+        };
+        let (outcome, _) = tokio::join!(handshake(&server, &client, "127.0.0.1"), deliver);
+        assert!(outcome.is_served(), "{name}");
+    }
+}
+
 #[tokio::test]
 async fn a_file_that_is_overwritten_in_place_is_seen() {
     let pki = Pki::new();
