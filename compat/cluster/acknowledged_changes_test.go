@@ -199,3 +199,28 @@ func TestForcedRestartOfSoleVoterKeepsEveryWrite(t *testing.T) {
 		t.Errorf("the acknowledged write is gone: %v", got.Kvs)
 	}
 }
+
+// TestUnconfirmedRemovalAdvisesKeepingTheData removes a member that reaches only the leader. One of four voters is too
+// few for a confirmation.
+func TestUnconfirmedRemovalAdvisesKeepingTheData(t *testing.T) {
+	harness.Parallel(t)
+	c := launchOurs(t, true, 5)
+	leader := c.WaitLeader()
+	removed := c.Others(leader)[0]
+	id, client := c.MustID(removed), c.ClientOf(leader)
+	defer client.Close()
+	for _, other := range c.Others(leader, removed) {
+		c.Net.Set(removed, other, harness.Link{Cut: true})
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), harness.AgreeMax)
+	defer cancel()
+	expect.Succeeds(t)(client.MemberRemove(ctx, id))
+	select {
+	case <-removed.Exited():
+	case <-time.After(harness.AgreeMax):
+		t.Fatalf("the removed member is still running\n%s", removed.LogTail(12))
+	}
+	if log := removed.LogTail(1000); !strings.Contains(log, "keep the data directory") || strings.Contains(log, "moved aside") {
+		t.Errorf("the advice is wrong:\n%s", log)
+	}
+}

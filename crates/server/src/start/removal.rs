@@ -22,16 +22,6 @@ pub(super) fn refuse_force() {
 /// Without that flag, tools such as Talos expect an empty directory once `member` is gone.
 pub(super) fn announce(config: &Config, member: &Member) {
     logging::warn("server error").field("error", REMOVED).emit();
-    logging::warn("data-dir used by this member must be moved aside")
-        .field(
-            "remedy",
-            "move only its subdirectory \"member\", and keep that until you have checked that the \
-             cluster has your data: after --force-new-cluster on another member, it may hold \
-             later writes. Before you start this member empty, put the current voters \
-             into --initial-cluster, because empty members that list only each other may create a \
-             new cluster",
-        )
-        .emit();
     if !config.auto_join.is_enabled {
         return;
     }
@@ -46,4 +36,25 @@ pub(super) fn announce(config: &Config, member: &Member) {
     if let Err(error) = worker::removal::write(&Real, &data_dir::of(config), &removal) {
         logging::warn("failed to record the removal").text("error", &error).emit();
     }
+}
+
+/// Logs what to do with the data directory. Without a confirmation, a quorum may still need it.
+pub(super) fn advise(is_confirmed: bool) {
+    if !is_confirmed {
+        let remedy =
+            "keep the data directory; if the cluster has no leader, start this member again";
+        let line =
+            logging::warn("no quorum has confirmed the removal, so this member may be needed");
+        return line.field("remedy", remedy).emit();
+    }
+    logging::warn("data-dir used by this member must be moved aside")
+        .field(
+            "remedy",
+            "move only its subdirectory \"member\", and keep that until you have checked that the \
+             cluster has your data: after --force-new-cluster on another member, it may hold \
+             later writes. Before you start this member empty, put the current voters \
+             into --initial-cluster, because empty members that list only each other may create a \
+             new cluster",
+        )
+        .emit();
 }

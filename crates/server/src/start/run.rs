@@ -453,7 +453,7 @@ impl Running {
         }
         let released = async {
             if let Ended::Removed = end {
-                let _unconfirmed = departure(&api).await;
+                removal::advise(departure(&api).await.is_ok());
             }
         };
         tokio::select! {
