@@ -47,6 +47,15 @@ pub struct Append {
     pub receipt: AppendReceipt,
 }
 
+impl Append {
+    /// The hard state, if only its commit index is new and nothing waits for the write. Such a
+    /// write needs no receipt. One that commits a change of members must be synced, and has one.
+    pub fn lone_commit_index(&self) -> Option<HardState> {
+        let is_alone = !self.must_sync && self.entries.is_empty() && self.after.is_empty();
+        self.hard_state.filter(|_| is_alone)
+    }
+}
+
 /// Reports to the core that an [`Append`] was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "search", derive(Hash))]

@@ -53,10 +53,9 @@ impl Node {
     fn append(&mut self, append: raft::Append) {
         if let Some(state) = append.hard_state {
             self.log.queued_commit = self.log.queued_commit.max(LogIndex(state.commit()));
-            // Nothing waits for this write. One that commits a change of members must be synced.
-            if !append.must_sync && append.entries.is_empty() && append.after.is_empty() {
-                return self.effects.log.push(LogEffect::CommitIndex(state));
-            }
+        }
+        if let Some(state) = append.lone_commit_index() {
+            return self.effects.log.push(LogEffect::CommitIndex(state));
         }
         let snapshot = append.snapshot.map(Box::new);
         if let (Some(snapshot), Some(index)) = (&snapshot, append.receipt.snapshot) {

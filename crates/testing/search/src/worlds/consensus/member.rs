@@ -104,7 +104,8 @@ struct Write {
     records: Vec<Record>,
     must_sync: bool,
     after: Vec<Message>,
-    receipt: AppendReceipt,
+    /// `None` for a commit index alone, of which raft never learns that it was written.
+    receipt: Option<AppendReceipt>,
 }
 
 impl Hash for Write {
@@ -355,8 +356,8 @@ impl Member {
             self.writes.extend(ready.append.map(|append| Write {
                 records: disk::records(&append),
                 must_sync: append.must_sync,
+                receipt: append.lone_commit_index().is_none().then_some(append.receipt),
                 after: append.after,
-                receipt: append.receipt,
             }));
         }
         let log = self.raft.log();
@@ -423,8 +424,9 @@ impl Member {
                 self.send(message, output)?;
             }
         }
-        self.raft.appended(&write.receipt);
-        if let Some(at) = write.receipt.snapshot {
+        let Some(receipt) = write.receipt else { return Ok(()) };
+        self.raft.appended(&receipt);
+        if let Some(at) = receipt.snapshot {
             self.applying.push_back((at, Vec::new()));
             output.applied = small(at.0);
         }
@@ -478,6 +480,13 @@ impl Member {
             (Some(Record::Entry(_)), Some(_)) => output.situations.push(situation::TORN),
             (_, Some(_)) => output.situations.push(situation::LOST_WRITE),
             _ => {}
+        }
+        let mut end = self.unsynced.len();
+        for write in &self.writes {
+            end += write.records.len();
+            if write.receipt.is_none() && end == count + 1 {
+                output.situations.push(situation::TORN_COMMIT_INDEX);
+            }
         }
         *self = Self::start(self.id(), disk, settings)?;
         Ok(())

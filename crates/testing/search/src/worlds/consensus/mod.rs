@@ -43,6 +43,7 @@ mod situation {
     pub(super) const COMMITTED: &str = "an entry is committed";
     pub(super) const REPLACED: &str = "an entry is replaced";
     pub(super) const TORN: &str = "a write is torn";
+    pub(super) const TORN_COMMIT_INDEX: &str = "the write of a commit index alone is torn";
     pub(super) const LOST_WRITE: &str = "a write is lost";
     pub(super) const SNAPSHOT: &str = "a snapshot replaces a log";
     pub(super) const LEADER_READ: &str = "a leader serves a read";

@@ -7,7 +7,7 @@ use super::cluster::Cluster;
 use super::item::Change::{AddVoter, Remove};
 use super::situation::{
     ACKNOWLEDGED, COMMITTED, ELECTED, FOLLOWER_READ, LEADER_READ, LEARNER_READ, LOST_WRITE,
-    RECOVERED, REPLACED, SNAPSHOT, TORN,
+    RECOVERED, REPLACED, SNAPSHOT, TORN, TORN_COMMIT_INDEX,
 };
 use super::starts::{self, Prepared};
 use super::world::Consensus;
@@ -159,7 +159,7 @@ fn replication(size: Size) -> Box<dyn Start> {
         budget: choose(size, quick, Budget { faults: 1, ..quick }),
         serving: &[1, 2],
         fragile: &[1, 2],
-        situations: &[COMMITTED, TORN, LOST_WRITE, RECOVERED],
+        situations: &[COMMITTED, TORN, TORN_COMMIT_INDEX, LOST_WRITE, RECOVERED],
         ..Bounds::NONE
     };
     world("3 voters, 1 leads", starts::led(3, 3, Settings::DEFAULT), bounds)
