@@ -45,8 +45,9 @@ type SetResult = Result<(), String>;
 
 /// What setting a flag does.
 pub(crate) enum Effect {
-    /// Parses a value of this form and stores it in the configuration.
-    Value(Form, fn(&mut Config, &str) -> SetResult),
+    /// Parses a value of this form and stores it in the configuration. The second function returns
+    /// whether two configurations have the same value.
+    Value(Form, fn(&mut Config, &str) -> SetResult, fn(&Config, &Config) -> bool),
     /// Does nothing: etcd accepts the flag and ignores it too.
     Ignored,
     /// Prints the version instead of running a member.
@@ -56,7 +57,7 @@ pub(crate) enum Effect {
 impl Flag {
     pub(crate) fn form(&self) -> Form {
         match self.effect {
-            Effect::Value(form, _) => form,
+            Effect::Value(form, ..) => form,
             Effect::Ignored | Effect::Version => Form::Bool,
         }
     }
@@ -64,7 +65,7 @@ impl Flag {
     /// Parses `text` and stores the value in `config`.
     pub(crate) fn set(&self, config: &mut Config, text: &str) -> SetResult {
         match self.effect {
-            Effect::Value(_, set) => set(config, text),
+            Effect::Value(_, set, _) => set(config, text),
             Effect::Ignored => Ok(()),
             Effect::Version => value::parse_bool(text).map(drop),
         }
@@ -80,6 +81,15 @@ pub(crate) fn variable(flag: &str) -> String {
 const NO_EFFECT: &str = "Has no effect: ";
 
 impl Config {
+    /// The flags whose values differ in `other`, however they were set.
+    pub fn changed_flags(&self, other: &Self) -> Vec<&'static str> {
+        let differs = |flag: &&Flag| match flag.effect {
+            Effect::Value(.., is_equal) => !is_equal(self, other),
+            Effect::Ignored | Effect::Version => false,
+        };
+        FLAGS.iter().filter(differs).map(|flag| flag.name).collect()
+    }
+
     /// The flags that were set but have no effect in Quorate, each with the reason.
     pub fn flags_without_effect(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         FLAGS.iter().filter(|flag| self.given.contains(flag.name)).filter_map(|flag| {
@@ -198,11 +208,18 @@ fn set_v2_deprecation(config: &mut Config, text: &str) -> SetResult {
     }
 }
 
+/// Builds the [`Effect`] of a function that sets a field of [`Config`].
+macro_rules! effect {
+    ($($field:ident).+, $form:expr, $set:expr) => {
+        Effect::Value($form, $set, |one, other| one.$($field).+ == other.$($field).+)
+    };
+}
+
 /// Builds the [`Effect`] that parses a value and stores it in a field of [`Config`].
 #[rustfmt::skip]
 macro_rules! set {
     ($form:ident $($field:ident).+ = |$text:ident| $parse:expr) => {
-        Effect::Value(Form::$form, |config, $text| assign(&mut config.$($field).+, $parse))
+        effect!($($field).+, Form::$form, |config, $text| assign(&mut config.$($field).+, $parse))
     };
     (bool $($f:ident).+) => { set!(Bool $($f).+ = |text| value::parse_bool(text)) };
     (u64 $($f:ident).+) => { set!(Unsigned $($f).+ = |text| value::parse_u64(text)) };
@@ -217,7 +234,7 @@ macro_rules! set {
         set!(Text $($f).+ = |text| Ok(words(text).filter(|word| !word.is_empty()).collect()))
     };
     (urls $f:ident) => {
-        Effect::Value(Form::Text, |config, text| assign_urls(&mut config.$f, text))
+        effect!($f, Form::Text, |config, text| assign_urls(&mut config.$f, text))
     };
 }
 
@@ -259,7 +276,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
             |text| value::parse_signed_bytes(text)),
         "The database size at which writes are rejected: bytes, or a size such as 8GiB (0: 2GiB, negative: no limit).";
     Member "auto-disarm-nospace" "true" set!(bool auto_disarm_nospace), "Clear the NOSPACE alarm as soon as there is space again. If false, wait for `alarm disarm` as etcd does. Not in etcd.";
-    Member "backend-bbolt-freelist-type" "map" Effect::Value(Form::Text, |_, _| Ok(())), "Has no effect: free pages are always tracked in a map.";
+    Member "backend-bbolt-freelist-type" "map" Effect::Value(Form::Text, |_, _| Ok(()), |_, _| true), "Has no effect: free pages are always tracked in a map.";
     Member "backend-batch-interval" "" set!(duration backend_batch_interval), "Commit pending changes to the database at least this often (0: 100ms).";
     Member "backend-batch-limit" "0" set!(count backend_batch_limit), "Commit to the database as soon as this many changes are pending (0: 10000).";
     Member "max-txn-ops" "128" set!(u64 max_txn_ops), "Reject transactions that have more operations than this.";
@@ -282,11 +299,11 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Member "enable-v2" "false" set!(bool enable_v2), "Serve the v2 API under /v2. All members must run Quorate.";
     Member "raft-read-timeout" "5s" set!(duration raft_read_timeout), "The timeout for reading from a connection to another member (at least 5s).";
     Member "raft-write-timeout" "5s" set!(duration raft_write_timeout), "The timeout for writing to a connection to another member (at least 5s).";
-    Member "feature-gates" "" Effect::Value(Form::Text, set_feature_gates), "Turn etcd's feature gates on or off, for example InitialCorruptCheck=true,LeaseCheckpoint=true. The gates are AllAlpha, AllBeta, CompactHashCheck, FastLeaseKeepAlive, InitialCorruptCheck, LeaseCheckpoint, LeaseCheckpointPersist, PriorityRequest, SetMemberLocalAddr, StopGRPCServiceOnDefrag, TxnModeWriteWithSharedBuffer.";
+    Member "feature-gates" "" effect!(feature_gates, Form::Text, set_feature_gates), "Turn etcd's feature gates on or off, for example InitialCorruptCheck=true,LeaseCheckpoint=true. The gates are AllAlpha, AllBeta, CompactHashCheck, FastLeaseKeepAlive, InitialCorruptCheck, LeaseCheckpoint, LeaseCheckpointPersist, PriorityRequest, SetMemberLocalAddr, StopGRPCServiceOnDefrag, TxnModeWriteWithSharedBuffer.";
 
     Clustering "initial-advertise-peer-urls" "http://localhost:2380" set!(urls initial_advertise_peer_urls), "The URLs at which other members can reach this member.";
     Clustering "initial-cluster" "default=http://localhost:2380" set!(text initial_cluster), "The members and their peer URLs, as NAME=URL,NAME=URL. Used at the first start only.";
-    Clustering "initial-cluster-state" "new" Effect::Value(Form::Choice("new or existing"), set_cluster_state), "new: create a cluster. existing: join a running cluster after `member add`.";
+    Clustering "initial-cluster-state" "new" effect!(initial_cluster_state, Form::Choice("new or existing"), set_cluster_state), "new: create a cluster. existing: join a running cluster after `member add`.";
     Clustering "initial-cluster-token" "etcd-cluster" set!(text initial_cluster_token), "A unique name for a new cluster, so that clusters with the same URLs get different IDs.";
     Clustering "advertise-client-urls" "http://localhost:2379" set!(urls advertise_client_urls), "The URLs at which clients can reach this member.";
     Clustering "discovery-token" "" set!(text discovery.token), "The name under which the founding members register at the v3 discovery service.";
@@ -309,7 +326,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "discovery-srv-name" "" set!(text discovery_srv_name), "A suffix for the SRV service name, so that several clusters can share a domain.";
     Clustering "discovery" "" set!(text discovery_url), "A v2 discovery URL. The first members that register there create the cluster.";
     Clustering "discovery-proxy" "" set!(text discovery_proxy), "The HTTP proxy through which to reach the URL of --discovery.";
-    Clustering "discovery-fallback" "exit" Effect::Value(Form::Choice("exit or proxy"), set_discovery_fallback), "What to do if the cluster of --discovery is already full: exit, or become a proxy for it (proxy).";
+    Clustering "discovery-fallback" "exit" effect!(discovery_fallback, Form::Choice("exit or proxy"), set_discovery_fallback), "What to do if the cluster of --discovery is already full: exit, or become a proxy for it (proxy).";
     Clustering "auto-join" "false" set!(bool auto_join.is_enabled), "With an empty data directory, join the cluster of --initial-cluster in place of this member's former self, or create it if all its members are empty. Not in etcd.";
     Clustering "auto-join-user" "root" set!(text auto_join.user), "The user as which --auto-join logs in if authentication is enabled. The user needs the role root. Not in etcd.";
     Clustering "auto-join-password-file" "" set!(text auto_join.password_file), "The file with the password of --auto-join-user. Not in etcd.";
@@ -318,11 +335,11 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "strict-reconfig-check" "true" set!(bool strict_reconfig_check), "Refuse to add or remove a member if the cluster would then lack a quorum.";
     Clustering "pre-vote" "true" set!(bool pre_vote), "Poll the other members before starting an election, so that a member that reconnects cannot depose a healthy leader.";
     Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "Transfer leadership when the leader's disk stalls or its network links are broken. Not in etcd.";
-    Clustering "leader-priority" "0" Effect::Value(Form::Priority, set_leader_priority), "Leadership moves to the healthy member with the highest number. With never, this member leads only while no other member can. Not in etcd.";
-    Clustering "auto-compaction-retention" "0" Effect::Value(Form::Text, set_retention), "How much history to keep: hours or a duration in periodic mode, a number of revisions in revision mode (0: all).";
+    Clustering "leader-priority" "0" effect!(leader_priority, Form::Priority, set_leader_priority), "Leadership moves to the healthy member with the highest number. With never, this member leads only while no other member can. Not in etcd.";
+    Clustering "auto-compaction-retention" "0" effect!(auto_compaction_retention, Form::Text, set_retention), "How much history to keep: hours or a duration in periodic mode, a number of revisions in revision mode (0: all).";
     Clustering "auto-compaction-when-full" "false" set!(bool auto_compaction_when_full), "Compact the older half of the history when the database is nearly full, whatever the retention. Not in etcd.";
     Clustering "auto-compaction-mode" "periodic" set!(text auto_compaction_mode), "Whether --auto-compaction-retention is a time (periodic) or a number of revisions (revision).";
-    Clustering "v2-deprecation" "write-only" Effect::Value(Form::Choice("write-only, write-only-skip-check, write-only-drop-data or gone"), set_v2_deprecation), "Set this to write-only-drop-data to delete the v2 keys that an older etcd left behind.";
+    Clustering "v2-deprecation" "write-only" effect!(drops_v2_data, Form::Choice("write-only, write-only-skip-check, write-only-drop-data or gone"), set_v2_deprecation), "Set this to write-only-drop-data to delete the v2 keys that an older etcd left behind.";
 
     Security "cert-file" "" set!(text client_tls.cert_file), "The TLS certificate that the client ports present.";
     Security "key-file" "" set!(text client_tls.key_file), "The private key of --cert-file.";
@@ -332,7 +349,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Security "client-crl-file" "" set!(text client_tls.crl_file), "Reject the client certificates that this revocation list contains.";
     Security "client-cert-allowed-hostname" "" set!(words client_tls.allowed_hostnames), "Accept only client certificates that are valid for one of these host names.";
     Security "client-cert-allowed-uri" "" set!(words client_cert_allowed_uris), "Accept only client certificates whose only URI is one of these, or that match another list of allowed names. Not in etcd.";
-    Security "client-cert-user" "common-name" Effect::Value(Form::Choice("common-name or uri"), set_client_cert_user), "The field of a client certificate that names the user: common-name, or uri for its only URI, as in SPIFFE. Not in etcd.";
+    Security "client-cert-user" "common-name" effect!(client_cert_user, Form::Choice("common-name or uri"), set_client_cert_user), "The field of a client certificate that names the user: common-name, or uri for its only URI, as in SPIFFE. Not in etcd.";
     Security "trusted-ca-file" "" set!(text client_tls.trusted_ca_file), "The CA certificates with which to verify clients.";
     Security "auto-tls" "false" set!(bool client_tls.auto_tls), "Generate a self-signed certificate for the client ports.";
     Security "peer-cert-file" "" set!(text peer_tls.cert_file), "The TLS certificate that the peer ports present.";
@@ -354,8 +371,8 @@ pub(crate) static FLAGS: &[Flag] = flags! {
         "Allow only these TLS 1.2 cipher suites, separated by commas.";
     Security "tls-min-version" "TLS1.2" set!(text tls_min_version), "The oldest TLS version to accept: TLS1.2 or TLS1.3.";
     Security "tls-max-version" "" set!(text tls_max_version), "The newest TLS version to accept: TLS1.2 or TLS1.3.";
-    Security "cors" "*" Effect::Value(Form::Text, set_cors), "The origins whose web pages may call the HTTP API (* or empty: all).";
-    Security "host-whitelist" "*" Effect::Value(Form::Text, set_host_whitelist), "The Host headers to accept on HTTP requests without TLS (* or empty: all).";
+    Security "cors" "*" effect!(cors, Form::Text, set_cors), "The origins whose web pages may call the HTTP API (* or empty: all).";
+    Security "host-whitelist" "*" effect!(host_whitelist, Form::Text, set_host_whitelist), "The Host headers to accept on HTTP requests without TLS (* or empty: all).";
 
     Auth "auth-token" "simple" set!(text auth_token), "The type of login token: simple, or jwt followed by its options.";
     Auth "bcrypt-cost" "10" set!(u64 bcrypt_cost), "The bcrypt cost for new passwords. Each step doubles the time of a login.";
@@ -373,7 +390,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Backup "backup-interval" "1s" set!(days backup.interval), "How often new changes are uploaded. Not in etcd.";
     Backup "backup-base-interval" "24h" set!(days backup.base_interval), "How often a full snapshot is uploaded, if anything has changed. Unless this is set, it is 24h for each 8 GiB. Not in etcd.";
     Backup "backup-retention" "7d" set!(days backup.retention), "How far back a restore must be able to go; older objects are deleted (0: keep everything). Not in etcd.";
-    Backup "backup-encrypt-to" "" Effect::Value(Form::Text, add_backup_keys), "Encrypt the backup to these age public keys, or files with such keys, separated by commas. Not in etcd.";
+    Backup "backup-encrypt-to" "" effect!(backup.encrypt_to, Form::Text, add_backup_keys), "Encrypt the backup to these age public keys, or files with such keys, separated by commas. Not in etcd.";
     Backup "backup-verify-interval" "0s" set!(days backup.verify_interval), "How often a member restores the backup as a test and checks its hash (0: never). Not in etcd.";
     Backup "backup-identity-file" "" set!(text backup.identity_file), "The file with an age secret key. Only verifying and restoring an encrypted backup need it. Not in etcd.";
     Backup "restore-from" "" set!(text restore.from), "Found a new cluster from this snapshot or continuous backup, given as a path or URL. Set it on all members, with empty data directories, and remove it afterwards. Not in etcd.";
@@ -424,7 +441,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Unsafe "force-new-cluster" "false" set!(bool force_new_cluster), "Remove all other members and continue alone with this data directory. Use this only after the quorum is lost for good.";
     Unsafe "unsafe-no-fsync" "false" set!(bool unsafe_no_fsync), "Acknowledge writes without syncing them to disk. LOSES DATA if the machine crashes.";
 
-    Proxy "proxy" "off" Effect::Value(Form::Choice("off, on or readonly"), set_proxy), "on: forward requests to the members instead of being a member. readonly: forward only reads.";
+    Proxy "proxy" "off" effect!(proxy.mode, Form::Choice("off, on or readonly"), set_proxy), "on: forward requests to the members instead of being a member. readonly: forward only reads.";
     Proxy "proxy-failure-wait" "5000" set!(ms proxy.failure_wait_ms), "How long the proxy avoids a member that has failed: milliseconds, or a duration.";
     Proxy "proxy-refresh-interval" "30000" set!(ms proxy.refresh_interval_ms), "How often the proxy updates its list of members: milliseconds, or a duration.";
     Proxy "proxy-dial-timeout" "1000" set!(ms proxy.dial_timeout_ms), "The timeout for connecting to a member: milliseconds, or a duration (0: none).";

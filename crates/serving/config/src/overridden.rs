@@ -47,7 +47,7 @@ pub(crate) fn security_warnings(
 /// Whether setting `flag` to `value` would leave `config` as it is.
 fn has_value(config: &Config, flag: &Flag, value: &str) -> bool {
     let mut changed = config.clone();
-    flag.set(&mut changed, value).is_ok() && format!("{changed:?}") == format!("{config:?}")
+    flag.set(&mut changed, value).is_ok() && changed.changed_flags(config).is_empty()
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl Config {
         let keys: BTreeSet<_> = self.file_values.keys().chain(config.file_values.keys()).collect();
         for key in keys {
             let (from, to) = (self.file_values.get(key), config.file_values.get(key));
-            if effect(key, from) == effect(key, to) {
+            if has_same_effect(key, from, to) {
                 continue;
             }
             if is_live(key) {
@@ -92,19 +92,25 @@ fn is_live(key: &str) -> bool {
     LIVE.contains(&replacement.map_or(key, |flag| flag.name))
 }
 
-/// Describes the configuration that results from this key alone. Comparing descriptions instead of
-/// values ignores edits that only spell out a default or change a unit.
-fn effect(key: &str, value: Option<&Value>) -> String {
+/// Whether two values of a key give the same settings, as they do after an edit that only spells
+/// out a default or changes a unit.
+fn has_same_effect(key: &str, from: Option<&Value>, to: Option<&Value>) -> bool {
+    let ((one, rest), (other, other_rest)) = (effect(key, from), effect(key, to));
+    one.changed_flags(&other).is_empty()
+        && one.is_retention_given == other.is_retention_given
+        && rest == other_rest
+}
+
+/// The configuration that results from this key alone, and the rest of [`keys::apply`]'s result.
+fn effect(key: &str, value: Option<&Value>) -> (Config, Option<(keys::Deferred, Vec<String>)>) {
     let mut config = Config::default();
     let values = value.map(|value| (key.to_owned(), value.clone())).into_iter().collect();
     if let (Some(removed), Some(value)) = (find_removed(key), value) {
         config.apply_removed(removed, value);
     }
     // `keys::apply` skips removed keys, which were applied above.
-    match keys::apply(&values, &mut config) {
-        Ok((texts, without_effect)) => format!("{config:?}{texts:?}{without_effect:?}"),
-        Err(error) => error.to_string(),
-    }
+    let rest = keys::apply(&values, &mut config).ok();
+    (config, rest)
 }
 
 fn show(value: Option<&Value>) -> String {

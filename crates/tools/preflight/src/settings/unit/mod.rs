@@ -58,13 +58,9 @@ ExecStart=
 ExecStart=/usr/bin/etcd --config-file /etc/etcd/etcd.conf.yaml
 ";
 
-/// The beginnings of the fields of [`Config`] that only matter at the first start, or that only
-/// record where a setting came from.
-const IGNORED: [&str; 5] =
-    ["initial_cluster", "given", "is_retention_given", "config_file", "file_"];
-
-/// The endings of the fields that decide which data a member serves, where, and to whom.
-const ESSENTIAL: [&str; 5] = ["_dir", "client_urls", "peer_urls", "_tls", "auth_token"];
+/// The endings of the flags that decide which data a member serves, where, and to whom. The TLS
+/// flags do so too.
+const ESSENTIAL: [&str; 4] = ["-dir", "client-urls", "peer-urls", "auth-token"];
 
 /// Reports the differences between `running`, the settings of process `pid`, and those of the unit.
 pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &mut Report) {
@@ -114,15 +110,16 @@ pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &m
         Ok(next) => next,
         Err(why) => return report.refused(Topic::Settings, format!("{unit}: {why}"), remedy),
     };
-    let changed = changed_fields(running, &next);
+    let changed = changed_flags(running, &next);
     if changed.is_empty() {
         return report.info(Topic::Settings, format!("{unit} has the running member's settings"));
     }
-    let names = changed.join(", ").replace('_', "-");
+    let names = changed.join(", ");
     let message = format!("{unit} would start the member with other settings: {names}");
-    let is_essential = |field: &String| ESSENTIAL.iter().any(|end| field.ends_with(end));
+    let is_essential = changed.iter().any(|flag| ESSENTIAL.iter().any(|end| flag.ends_with(end)))
+        || (&running.client_tls, &running.peer_tls) != (&next.client_tls, &next.peer_tls);
     // A member that something else has started may never be started by this unit.
-    if other.is_none() && changed.iter().any(is_essential) {
+    if other.is_none() && is_essential {
         report.blocked(Topic::Settings, message, remedy);
     } else {
         report.warning(Topic::Settings, message, remedy);
@@ -179,30 +176,22 @@ fn config_of(mut invocation: Invocation) -> Result<Config, String> {
     Ok(config)
 }
 
-/// The names of the fields that differ. Values are not reported, because some are secret.
-fn changed_fields(running: &Config, next: &Config) -> Vec<String> {
-    let next = fields(next);
-    let changed = fields(running).into_iter().filter(|(name, text)| next.get(name) != Some(text));
-    let names = changed.map(|(name, _)| name);
-    names.filter(|name| !IGNORED.iter().any(|start| name.starts_with(start))).collect()
-}
-
-/// The description of each field. Taking them from `Debug` covers future settings too.
-fn fields(config: &Config) -> BTreeMap<String, String> {
-    let mut config = config.clone();
-    for directory in [&mut config.data_dir, &mut config.wal_dir] {
-        if let Ok(real) = fs::canonicalize(&*directory) {
-            *directory = real.to_string_lossy().into_owned();
+/// The flags that differ, except for those of a first start. Values are not reported, because some
+/// are secret.
+fn changed_flags(running: &Config, next: &Config) -> Vec<&'static str> {
+    let [running, next] = [running, next].map(|config| {
+        let mut config = config.clone();
+        for directory in [&mut config.data_dir, &mut config.wal_dir] {
+            if let Ok(real) = fs::canonicalize(&*directory) {
+                *directory = real.to_string_lossy().into_owned();
+            }
         }
-    }
-    let (mut fields, mut name) = (BTreeMap::<String, String>::new(), String::new());
-    for line in format!("{config:#?}").lines().filter_map(|line| line.strip_prefix("    ")) {
-        if let Some((start, _)) = line.split_once(':').filter(|_| !line.starts_with(' ')) {
-            name = start.to_owned();
-        }
-        fields.entry(name.clone()).or_default().push_str(line);
-    }
-    fields
+        config
+    });
+    let mut flags = running.changed_flags(&next);
+    flags.retain(|flag| !flag.starts_with("initial-cluster") && *flag != "config-file");
+    flags.sort_unstable();
+    flags
 }
 
 #[cfg(test)]
@@ -234,8 +223,8 @@ mod tests {
         };
         let running = config("--data-dir=/ --initial-cluster-token=a --max-wals=9", &[]);
         let same = config("", &[("ETCD_DATA_DIR", "/."), ("ETCD_MAX_WALS", "9")]);
-        assert_eq!(changed_fields(&running, &same), [""; 0]);
+        assert_eq!(changed_flags(&running, &same), [""; 0]);
         let other = config("--data-dir=/other --trusted-ca-file=/ca", &[]);
-        assert_eq!(changed_fields(&running, &other), ["client_tls", "data_dir", "max_wals"]);
+        assert_eq!(changed_flags(&running, &other), ["data-dir", "max-wals", "trusted-ca-file"]);
     }
 }
