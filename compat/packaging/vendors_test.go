@@ -183,7 +183,8 @@ func debOverUnknownUnit(t *testing.T, m *machine) {
 	}
 
 	m.shell(t, regexp.MustCompile("`(cp .*?)`").FindStringSubmatch(report)[1])
-	requireText(t, m.servePreflight(t, "copied"), "Verdict: ready")
+	// The copy starts etcd through a shell.
+	requireText(t, m.servePreflight(t, "copied"), "Verdict: could not check")
 	m.shell(t, installDeb)
 	m.serve(t, editedPort, "quorate", "etcd")
 }

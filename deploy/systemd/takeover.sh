@@ -13,10 +13,14 @@ drop_in=$unit.d/00-config-file.conf
 # Percona's unit passes a configuration file. In older releases it runs as root, so the owner of the
 # data decides on the user.
 keep_config_file() {
-    data=$(sed -n "s/^data-dir:[[:space:]]*[\"']*\([^\"'#[:space:]]*\).*/\1/p" "$1")
+    # The key may be indented or quoted, follow a byte order mark, or be part of JSON.
+    key="^(.*[^[:alnum:]-])?data-dir[\"']?[[:space:]]*:[[:space:]]*"
+    value="(\"([^\"]*)\"|'([^']*)'|([^#]*[^#[:space:]]))"
+    data=$(LC_ALL=C sed -nE -e 's/(^|[[:space:]])#.*//' -e "s/$key$value.*/\3\4\5/p" "$1")
     user=$(
         cd /var/lib/etcd 2>/dev/null || cd /
-        stat -c %U "${data:-.}/member" ./*.etcd/member 2>/dev/null | head -n 1
+        stat -c '%U %u' "${data:-.}/member" ./*.etcd/member 2>/dev/null |
+            sed -e 's/^UNKNOWN //' -e 's/ [0-9]*$//' -e q
     )
     mkdir -p "$unit.d"
     cat >"$drop_in" <<END
@@ -31,7 +35,8 @@ END
 }
 
 if [ -e "$unit" ]; then
-    check="# $unit stays in use. Name its settings:
+    check="# $unit stays in use. Unless it starts
+       # /usr/bin/etcd, change it, or it starts the old etcd. Name its settings:
        quorate preflight [--env-file FILE] [--config-file FILE] [-- FLAGS]"
 elif [ -e "$drop_in" ] || [ -e "${2:-}" ]; then
     [ -e "$drop_in" ] || keep_config_file "$2"

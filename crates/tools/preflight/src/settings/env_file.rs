@@ -1,10 +1,15 @@
 //! Parses a file of variables, such as `/etc/default/etcd`.
 //!
-//! *Absent.* The expansion of `$NAME`, which systemd does not do either.
+//! *Absent.* The expansion of `$NAME`, which systemd does not do either. Lines that systemd may
+//! read differently are an error.
 //!
 //! *Contract.* `EnvironmentFile=` of systemd.exec(5).
 
-use std::str::Lines;
+/// The most lines of a file.
+const LINES_MAX: usize = 10_000;
+
+/// The remaining lines, with their numbers.
+type Lines<'a> = dyn Iterator<Item = (usize, &'a str)> + 'a;
 
 /// The contents of a file.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -19,21 +24,34 @@ pub(super) struct Parsed {
 
 /// Parses the text of a file. The error names the line.
 pub(super) fn parse(text: &str) -> Result<Parsed, String> {
+    if let Some(at) = text.find("\\\r\n") {
+        let number = text[..at].matches('\n').count() + 1;
+        return Err(format!("line {number}: a backslash before CRLF; use Unix line ends"));
+    }
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let (mut lines, total) = (text.lines(), text.lines().count());
-    let mut parsed = Parsed::default();
-    while let Some(line) = lines.next().map(str::trim_start) {
-        if line.is_empty() || line.starts_with(['#', ';']) {
+    if text.lines().count() > LINES_MAX {
+        return Err(format!("the file has more than {LINES_MAX} lines"));
+    }
+    let (mut lines, mut parsed) = ((1..).zip(text.lines()), Parsed::default());
+    while let Some((number, line)) = lines.next() {
+        let line = line.trim_ascii_start();
+        let is_comment = line.starts_with(['#', ';']);
+        if is_comment && line.ends_with('\\') {
+            // systemd before 254 continues the comment.
+            return Err(format!("line {number}: a comment ends in a backslash; remove that"));
+        } else if is_comment || line.is_empty() {
             continue;
         }
-        let number = total - lines.clone().count();
         let Some((name, start)) = line.split_once('=') else {
             parsed.malformed.extend((!line.starts_with('[')).then_some(number));
             continue;
         };
         let value =
             value(start, &mut lines).ok_or_else(|| format!("line {number}: unclosed quote"))?;
-        let name = name.trim();
+        if [name, &value].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
+            return Err(format!("line {number} is not UTF-8; save the file as UTF-8"));
+        }
+        let name = name.trim_ascii();
         if !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_') {
             parsed.variables.push((name.to_owned(), value));
         } else if name.split_whitespace().next() == Some("export") {
@@ -75,18 +93,18 @@ fn value<'a>(line: &'a str, lines: &mut Lines<'a>) -> Option<String> {
             None if quote.is_none() => break,
             None => {
                 value.push('\n');
-                letters = lines.next()?.chars();
+                letters = lines.next()?.1.chars();
             }
             Some(letter) if Some(letter) == quote => (quote, quoted_len) = (None, value.len()),
             Some('\\') if quote != Some('\'') => match letters.next() {
-                None => letters = lines.next().unwrap_or_default().chars(),
+                None => letters = lines.next().unwrap_or_default().1.chars(),
                 Some(next) if quote.is_none() || "\"\\`$".contains(next) => value.push(next),
                 Some(next) => value.extend(['\\', next]),
             },
             Some(letter) => value.push(letter),
         }
     }
-    value.truncate(value.trim_end().len().max(quoted_len));
+    value.truncate(value.trim_ascii_end().len().max(quoted_len));
     Some(value)
 }
 
@@ -128,6 +146,7 @@ mod tests {
             ("A=\"10\"\"0\"", "100"),
             ("A='a' 'b' c 'd'", "abc 'd'"),
             ("A=1\nexport A=2\nno assignment", "1"),
+            ("\u{feff}B=1\n\u{a0}C=1\nA=1\u{a0}", "1\u{a0}"),
         ] {
             assert_eq!(
                 parse(text).unwrap().variables,
@@ -146,5 +165,14 @@ mod tests {
     fn an_error_names_its_line() {
         assert_eq!(parse("# A=1\n\nname: a\n"), Err("line 3: expected NAME=value".to_owned()));
         assert_eq!(parse("A=1\nB=\"2\nC=3\n"), Err("line 2: unclosed quote".to_owned()));
+        for line in ["B=a\\\r\nb", "B=\"a\\\r\nb\"", "# a \\\nB=1", "B=caf\u{fffd}"] {
+            assert!(parse(&format!("A=1\n{line}")).unwrap_err().starts_with("line 2"), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_file_has_a_limited_number_of_lines() {
+        assert_eq!(parse(&"A=1\n".repeat(LINES_MAX)).unwrap().variables.len(), LINES_MAX);
+        assert!(parse(&"A=1\n".repeat(LINES_MAX + 1)).unwrap_err().contains("more than"));
     }
 }

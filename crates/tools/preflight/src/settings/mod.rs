@@ -25,6 +25,9 @@ const RENAMED_IN_34: [(&str, &str, &str); 2] = [
 /// The first release that ignores the old names of the trusted CA.
 const FIRST_WITHOUT_OLD_CA: Line = (3, 4);
 
+/// The size limit of a unit, a manifest or a file of variables.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
 /// Where the member's settings come from.
 pub(crate) enum Source {
     Process(i64),
@@ -137,7 +140,8 @@ impl Source {
         match self {
             Self::Process(pid) => Invocation::of_process(pid),
             Self::Manifest(path) => {
-                manifest::parse(&read_text(&path)?).map_err(|why| format!("{path}: {why}"))
+                manifest::parse(read_text(&path)?.trim_start_matches('\u{feff}'))
+                    .map_err(|why| format!("{path}: {why}"))
             }
             Self::Given { env_file, mut flags } => {
                 let mut variables = own_variables();
@@ -182,7 +186,8 @@ fn report_ignored_lines(path: &str, parsed: &env_file::Parsed, report: &mut Repo
     }
     for line in &parsed.malformed {
         let message = format!("{path}: systemd ignores line {line}, which is not NAME=value");
-        report.warning(Topic::Settings, message, "Remove or correct it.");
+        let remedy = "Remove or correct it. It may begin with an invisible character.";
+        report.warning(Topic::Settings, message, remedy);
     }
 }
 
@@ -203,12 +208,12 @@ fn own_variables() -> Vec<(String, String)> {
 }
 
 fn read_text(path: &str) -> Result<String, String> {
-    let bytes =
-        fs::read(path).map_err(|error| format!("{path}: {}", base::go::error_text(&error)))?;
+    let bytes = platform::file::read(path, FILE_BYTES_MAX)
+        .map_err(|error| format!("{path}: {}", base::go::error_text(&error)))?;
     if bytes.contains(&0) {
         return Err(format!("{path}: the file is not UTF-8 text"));
     }
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Checks the settings, and returns them unless they are absent or cannot be parsed.

@@ -1,7 +1,8 @@
 //! Compares the settings of a running member with those that `etcd.service` would give Quorate.
 //!
-//! *Absent.* Members in containers or in other units, and units that start the server through a
-//! shell. No package replaces such a unit, unless it is the one in [`VENDOR_UNITS`].
+//! *Invariants.* The member's unit is compared, or is reported as unchecked.
+//!
+//! *Absent.* Members in containers or in other units, which no package replaces.
 //!
 //! *Contract.* The units in `deploy/debian` and `deploy/rpm`, and `deploy/systemd/takeover.sh`.
 
@@ -32,11 +33,16 @@ const DROP_IN_FOLDERS: [&str; 3] = [
 const VENDOR_UNITS: [&str; 2] =
     ["/usr/lib/systemd/system/etcd.service", "/lib/systemd/system/etcd.service"];
 
+/// The folders of drop-ins that a package may own, and remove.
+const VENDOR_DROP_IN_FOLDERS: [&str; 2] =
+    ["/usr/lib/systemd/system/etcd.service.d", "/lib/systemd/system/etcd.service.d"];
+
 /// The program of all packages.
 const PACKAGED_PROGRAM: &str = "/usr/bin/etcd";
 
 /// The lines of the packaged units that determine a member's settings.
 const DEB_UNIT: &str = "\
+[Service]
 Environment=DAEMON_ARGS=
 Environment=ETCD_NAME=%H
 Environment=ETCD_DATA_DIR=/var/lib/etcd/default
@@ -44,6 +50,7 @@ EnvironmentFile=-/etc/default/etcd
 ExecStart=/usr/bin/etcd $DAEMON_ARGS
 ";
 const RPM_UNIT: &str = "\
+[Service]
 WorkingDirectory=/var/lib/etcd
 EnvironmentFile=-/etc/etcd/etcd.conf
 ExecStart=/usr/bin/etcd
@@ -53,6 +60,7 @@ ExecStart=/usr/bin/etcd
 const CONFIG_FILE: &str = "/etc/etcd/etcd.conf.yaml";
 const DROP_IN_NAME: &str = "00-config-file.conf";
 const DROP_IN: &str = "\
+[Service]
 WorkingDirectory=/var/lib/etcd
 ExecStart=
 ExecStart=/usr/bin/etcd --config-file /etc/etcd/etcd.conf.yaml
@@ -64,36 +72,38 @@ const ESSENTIAL: [&str; 4] = ["-dir", "client-urls", "peer-urls", "auth-token"];
 
 /// Reports the differences between `running`, the settings of process `pid`, and those of the unit.
 pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &mut Report) {
-    let other = other_unit(pid);
+    let running_unit = unit_of(pid);
+    let other = running_unit.as_ref().filter(|unit| *unit != "etcd.service");
     let is_other_member = |unit: &String| unit.contains("etcd") || unit.contains("quorate");
-    if !process.is_local() || other.as_ref().is_some_and(is_other_member) {
+    if !process.is_local() || other.is_some_and(is_other_member) {
         return;
     }
     let has_own_unit = Path::new(OWN_UNIT).exists();
-    let is_packaged = process.program == PACKAGED_PROGRAM;
-    if !has_own_unit && !is_packaged {
+    let has_vendor_unit = VENDOR_UNITS.iter().any(|path| Path::new(path).exists());
+    let is_packaged = process.program == PACKAGED_PROGRAM
+        || (has_vendor_unit && ["/bin/etcd", "etcd"].contains(&process.program.as_str()));
+    let is_in_unit = running_unit.is_some() && other.is_none();
+    let service = next_service(has_own_unit);
+    let is_named = service.as_ref().is_ok_and(|service| service.program() == process.program);
+    if !(is_packaged || is_in_unit || is_named) {
         return;
     }
     let unit = if has_own_unit { OWN_UNIT } else { "the unit of Quorate's package" };
-    let by_hand = "Check the unit's settings with --env-file, --config-file or flags after --.";
-    let next = match next_service(has_own_unit) {
-        Ok(service) if service.program() == process.program => {
-            if let Some(what) = service.unresolved() {
-                let message = format!("{unit} was not compared, because it has {what}");
-                // Only the unit of a package is replaced.
-                return match has_own_unit {
-                    true => report.skipped(Topic::Settings, message, by_hand),
-                    false => report.unchecked(Topic::Settings, message, by_hand),
-                };
-            }
+    let next = match service {
+        _ if !has_own_unit && !is_packaged => Err(format!("no package has {}", process.program)),
+        service => service.and_then(|service| {
+            check_program(&service, &process.program, report)?;
             service.invocation()
+        }),
+    };
+    let next = match next {
+        Ok(next) => next,
+        Err(why) => {
+            let message = format!("etcd.service was not compared with the running member: {why}");
+            let remedy = "Find the settings that the unit will have, and check them without --pid: \
+                          use --env-file, --config-file or flags after --.";
+            return report.unchecked(Topic::Settings, message, remedy);
         }
-        Ok(service) if is_packaged => {
-            let message = format!("{unit} was not compared, because it runs {}", service.program());
-            return report.skipped(Topic::Settings, message, by_hand);
-        }
-        Ok(_) => return,
-        Err(why) => Err(why),
     };
     let remedy = match has_own_unit {
         true => {
@@ -106,7 +116,7 @@ pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &m
                   member first."
         }
     };
-    let next = match next.and_then(config_of) {
+    let next = match config_of(next) {
         Ok(next) => next,
         Err(why) => return report.refused(Topic::Settings, format!("{unit}: {why}"), remedy),
     };
@@ -126,17 +136,44 @@ pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &m
     }
 }
 
-/// The unit of the process unless it is `etcd.service`: that of a second member, of a supervisor,
-/// or of a login session.
-fn other_unit(pid: i64) -> Option<String> {
+/// Fails unless the unit starts the server directly, and has only lines that are understood. Warns
+/// if it would go on starting etcd after the installation of a package.
+fn check_program(service: &Service, running: &str, report: &mut Report) -> Result<(), String> {
+    let program = service.program();
+    let name = program.rsplit('/').next().unwrap_or_default();
+    if program != running && !["etcd", "quorate"].contains(&name) {
+        return Err(format!("it runs {program:?}"));
+    }
+    if let Some(what) = service.unresolved() {
+        return Err(format!("it has {what}"));
+    }
+    let real = fs::canonicalize(program).unwrap_or_default();
+    if ![PACKAGED_PROGRAM, "/bin/etcd"].contains(&program) && !real.ends_with("quorate") {
+        let message = format!("etcd.service starts {program}, which no package replaces");
+        let remedy = format!("Replace that file, or let the unit start {PACKAGED_PROGRAM}.");
+        report.warning(Topic::Settings, message, &remedy);
+    }
+    Ok(())
+}
+
+/// The unit of the process: `etcd.service`, or that of a second member, of a supervisor, or of a
+/// login session.
+fn unit_of(pid: i64) -> Option<String> {
     let groups = fs::read_to_string(platform::others::process_dir(pid).join("cgroup")).ok()?;
     let mut units = groups.lines().filter_map(|line| line.rsplit('/').next());
     let unit = units.find(|unit| unit.ends_with(".service") || unit.ends_with(".scope"))?;
-    (unit != "etcd.service").then(|| unit.to_owned())
+    Some(unit.to_owned())
 }
 
 /// The unit with its drop-ins, as it will be once Quorate is installed.
 fn next_service(has_own_unit: bool) -> Result<Service, String> {
+    let real = |path: &str| fs::canonicalize(path).ok();
+    if has_own_unit && VENDOR_UNITS.map(real).contains(&real(OWN_UNIT)) {
+        return Err(format!("{OWN_UNIT} is a link to a unit that a package replaces"));
+    }
+    if let Some(entry) = drop_ins_of(&VENDOR_DROP_IN_FOLDERS).next() {
+        return Err(format!("the drop-in {} may belong to a package", entry.path().display()));
+    }
     let mut drop_ins = BTreeMap::new();
     let unit = if has_own_unit {
         read_text(OWN_UNIT)?
@@ -150,10 +187,8 @@ fn next_service(has_own_unit: bool) -> Result<Service, String> {
         }
         (if is_debian { DEB_UNIT } else { RPM_UNIT }).to_owned()
     };
-    for entry in DROP_IN_FOLDERS.into_iter().flat_map(fs::read_dir).flatten().flatten() {
-        if entry.path().extension().is_some_and(|extension| extension == "conf") {
-            drop_ins.insert(entry.file_name(), read_text(&entry.path().to_string_lossy())?);
-        }
+    for entry in drop_ins_of(&DROP_IN_FOLDERS) {
+        drop_ins.insert(entry.file_name(), read_text(&entry.path().to_string_lossy())?);
     }
     let host = platform::host_name();
     let mut service = Service::default();
@@ -161,6 +196,11 @@ fn next_service(has_own_unit: bool) -> Result<Service, String> {
         service.apply(text, &host);
     }
     Ok(service)
+}
+
+fn drop_ins_of(folders: &[&str]) -> impl Iterator<Item = fs::DirEntry> {
+    let entries = folders.iter().flat_map(fs::read_dir).flatten().flatten();
+    entries.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "conf"))
 }
 
 /// The settings of `invocation`, with paths in the same form as those of the running member.
@@ -212,6 +252,21 @@ mod tests {
             assert_eq!(real, assumed);
         }
         assert!(script.contains(DROP_IN_NAME));
+    }
+
+    #[test]
+    fn only_a_unit_that_starts_the_server_directly_is_compared() {
+        for (command, expected) in [
+            ("/usr/bin/etcd", Ok(0)),
+            ("/missing/etcd", Ok(1)),
+            ("/bin/sh -c etcd", Err("it runs \"/bin/sh\"".to_owned())),
+            ("/usr/bin/etcd --name %m", Err("it has a specifier such as %m".to_owned())),
+        ] {
+            let (mut service, mut report) = (Service::default(), Report::default());
+            service.apply(&format!("[Service]\nExecStart={command}"), "host");
+            let checked = check_program(&service, "/bin/etcd", &mut report);
+            assert_eq!(checked.map(|()| report.findings.len()), expected, "{command}");
+        }
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! Reads the flags, the variables and the working directory from a systemd unit and its drop-ins.
 //!
-//! *Absent.* Sections, because only `[Service]` has these keys. Most specifiers, and wildcards:
-//! see [`Service::unresolved`].
+//! *Absent.* Most specifiers, wildcards, and misplaced lines: see [`Service::unresolved`].
 //!
 //! *Contract.* systemd.exec(5), and "Command lines" in systemd.service(5).
 
@@ -45,14 +44,20 @@ pub(super) struct Service {
     /// The files of variables. One that begins with `-` may be missing.
     files: Vec<String>,
     working_dir: String,
+    /// Whether one of these directives is outside `[Service]`.
+    is_misplaced: bool,
 }
 
 impl Service {
     /// Adds the directives of a unit or a drop-in on the machine named `host`.
     pub(super) fn apply(&mut self, text: &str, host: &str) {
+        let text = text.trim_start_matches('\u{feff}');
         let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
         let text = resolve(&lines.collect::<Vec<_>>().join("\n").replace("\\\n", " "), host);
-        for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
+        let mut section = "";
+        for line in text.lines() {
+            section = if line.starts_with('[') { line } else { section };
+            let Some((key, value)) = line.split_once('=') else { continue };
             match (key.trim(), value.trim()) {
                 ("ExecStart", value) => self.command = env_file::words(value),
                 ("Environment", "") => self.assignments.clear(),
@@ -60,8 +65,9 @@ impl Service {
                 ("EnvironmentFile", "") => self.files.clear(),
                 ("EnvironmentFile", value) => self.files.push(value.to_owned()),
                 ("WorkingDirectory", value) => self.working_dir = value.to_owned(),
-                _ => {}
+                _ => continue,
             }
+            self.is_misplaced |= section != "[Service]";
         }
     }
 
@@ -77,6 +83,10 @@ impl Service {
             return Some("a specifier such as %m");
         } else if self.files.iter().any(|file| file.contains(['*', '?', '['])) {
             return Some("a wildcard in EnvironmentFile");
+        } else if self.working_dir.trim_start_matches('-') == "~" {
+            return Some("WorkingDirectory=~");
+        } else if self.is_misplaced {
+            return Some("a setting outside [Service]");
         }
         DIRECTORIES.into_iter().find(|name| self.command.iter().any(|word| word.contains(name)))
     }
@@ -162,9 +172,11 @@ mod tests {
             ("EnvironmentFile=-/etc/etcd/*.conf", Some("a wildcard in EnvironmentFile")),
             ("Environment=ETCD_NAME=%m", Some("a specifier such as %m")),
             ("ExecStart=/etcd --data-dir ${STATE_DIRECTORY}", Some("STATE_DIRECTORY")),
+            ("WorkingDirectory=~", Some("WorkingDirectory=~")),
+            ("[Install]\nEnvironment=A=1", Some("a setting outside [Service]")),
         ] {
             let mut service = Service::default();
-            service.apply(unit, "h");
+            service.apply(&format!("\u{feff}[Service]\n{unit}"), "h");
             assert_eq!(service.unresolved(), expected, "{unit}");
         }
     }
