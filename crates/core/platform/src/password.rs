@@ -62,9 +62,12 @@ impl Password {
 
 /// Whether a character is shown as nothing, or looks like a space without being one.
 fn is_invisible(found: char) -> bool {
+    // Unicode's default ignorable code points, except for those that select the form of a glyph.
     let has_no_width = matches!(
-        found,
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}' | '\u{feff}'
+        u32::from(found),
+        0xad | 0x34f | 0x61c | 0x115f..=0x1160 | 0x17b4..=0x17b5 | 0x180e | 0x200b..=0x200f
+            | 0x202a..=0x202e | 0x2060..=0x206f | 0x3164 | 0xfeff | 0xffa0 | 0xfff0..=0xfff8
+            | 0x1bca0..=0x1bca3 | 0x1d173..=0x1d17a | 0xe0000..=0xe00ff
     );
     has_no_width || found.is_control() || found.is_whitespace() && found != ' '
 }
@@ -98,6 +101,8 @@ mod tests {
             ("a\nb", "several lines"),
             ("a\u{a0}b", "invisible"),
             ("a\u{200b}", "invisible"),
+            ("\u{2066}a\u{2069}", "invisible"),
+            ("a\u{3164}", "invisible"),
             ("a\0b\0", "UTF-16"),
             ("  ", "empty"),
             ("\u{feff}", "empty"),

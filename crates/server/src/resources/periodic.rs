@@ -65,6 +65,9 @@ impl Ticker {
     }
 }
 
+/// The size limit of a file that is reloaded.
+pub(crate) const FILE_BYTES_MAX: u64 = 4 << 20;
+
 /// Reads the files once per `interval`, and calls `reload` on a blocking thread whenever their
 /// contents have changed. The task ends once `owner` has been dropped.
 pub(crate) fn on_file_change<T: Send + Sync + 'static>(
@@ -75,7 +78,8 @@ pub(crate) fn on_file_change<T: Send + Sync + 'static>(
 ) {
     let (owner, mut seen) = (Arc::downgrade(owner), None);
     let mut check = move || {
-        let contents: Vec<_> = paths.iter().map(|path| std::fs::read(path).ok()).collect();
+        let contents: Vec<_> =
+            paths.iter().map(|path| platform::file::read(path, FILE_BYTES_MAX).ok()).collect();
         let owner = owner.upgrade()?;
         if seen.replace(contents).is_some_and(|before| Some(before) != seen) {
             reload(&owner);

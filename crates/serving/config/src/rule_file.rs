@@ -4,7 +4,7 @@
 //! 2. A scalar is the text that was typed: a user may be called `007` or `no`.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::rc::Rc;
 
@@ -152,7 +152,7 @@ impl RuleFile {
         keys: [&str; N],
     ) -> Result<[Option<&'n Node>; N], RuleError> {
         let mut values = [None; N];
-        self.collect_fields(node, &keys, &mut values, 0)?;
+        self.collect_fields(node, &keys, &mut values, &mut BTreeSet::new(), 0)?;
         Ok(values)
     }
 
@@ -161,6 +161,7 @@ impl RuleFile {
         node: &'n Node,
         keys: &[&str],
         values: &mut [Option<&'n Node>],
+        visited: &mut BTreeSet<*const Node>,
         depth: usize,
     ) -> Result<(), RuleError> {
         let pairs = match &node.content {
@@ -168,6 +169,10 @@ impl RuleFile {
             Content::Map(pairs) if depth < DEPTH_MAX => pairs,
             _ => return Err(self.message(node, format!("expected keys: {}", keys.join(", ")))),
         };
+        // A mapping adds nothing the second time, and aliases can repeat it exponentially often.
+        if !visited.insert(pairs.as_ptr()) {
+            return Ok(());
+        }
         let (mut seen, mut merged) = (BTreeMap::new(), None);
         for [key, value] in pairs.as_chunks().0 {
             let name = self.text(key)?;
@@ -189,7 +194,7 @@ impl RuleFile {
             }
         }
         let mut merged = merged.map_or(&[][..], Node::items).iter();
-        merged.try_for_each(|node| self.collect_fields(node, keys, values, depth + 1))
+        merged.try_for_each(|node| self.collect_fields(node, keys, values, visited, depth + 1))
     }
 
     /// The text of a scalar. Anything else is an error.
@@ -292,6 +297,15 @@ fn has_bare_star(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mapping_that_is_merged_a_trillion_times_is_read_once() {
+        let level = |n: u32| format!("- &m{} {{<<: [*m{n}, *m{n}, *m{n}, *m{n}]}}\n", n + 1);
+        let text = format!("- &m0 {{a: x}}\n{}", String::from_iter((0..20).map(level)));
+        let file = RuleFile::parse("f", &text).unwrap();
+        let [a] = file.fields(&file.root().items()[20], ["a"]).unwrap();
+        assert_eq!(file.text(a.unwrap()).unwrap(), "x");
+    }
 
     /// The users of a file with the keys `users` and `other`, and the warnings.
     fn users(text: &str) -> Result<(Vec<String>, Vec<String>), RuleError> {

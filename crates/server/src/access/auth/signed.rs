@@ -2,7 +2,6 @@
 //! files change.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,7 +92,8 @@ impl Options {
     fn read(&self) -> Result<Keys, KeyError> {
         let read = |path: &str| match path {
             "" => Ok(Vec::new()),
-            path => fs::read(path).map_err(|error| KeyError::Unreadable(path.to_owned(), error)),
+            path => platform::file::read(path, periodic::FILE_BYTES_MAX)
+                .map_err(|error| KeyError::Unreadable(path.to_owned(), error)),
         };
         let (public, private) = (read(&self.public)?, read(&self.private)?);
         Keys::read(self.method, &public, &private).map_err(|error| {
@@ -218,7 +218,15 @@ impl Signed {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+
+    #[test]
+    fn an_endless_key_file_is_refused() {
+        let error = check_auth_token("jwt,sign-method=HS256,priv-key=/dev/zero").unwrap_err();
+        assert!(error.contains("/dev/zero: the file is larger than the limit"), "{error}");
+    }
 
     #[test]
     fn options_are_read_as_etcd_reads_them() {

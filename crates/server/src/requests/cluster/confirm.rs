@@ -81,7 +81,7 @@ async fn ask(
 ) -> (MemberId, Option<Cluster>) {
     sleep(pause).await;
     let mut answers = JoinSet::new();
-    for url in readable(&member.peer_urls) {
+    for url in readable(&member.peer_urls).take(peer::limits::URLS_MAX) {
         let client = client.clone();
         answers.spawn(async move { client.members(&url, within).await });
     }

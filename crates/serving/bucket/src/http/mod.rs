@@ -40,6 +40,9 @@ use crate::failure::Failure;
 /// The maximum size of a response that is not an object. A page of a listing has about 1 MB.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
+/// The maximum size of a token file.
+const TOKEN_BYTES_MAX: u64 = 1 << 20;
+
 /// The maximum number of idle connections.
 const IDLE_MAX: usize = 24;
 
@@ -57,6 +60,30 @@ pub(crate) enum Role {
     Credentials,
 }
 
+/// The token with which a container asks for its credentials.
+#[derive(Debug, Clone)]
+pub(crate) enum ContainerToken {
+    Given(HeaderValue),
+    /// The file is read for each request, because the token is rotated.
+    File(String),
+}
+
+impl ContainerToken {
+    fn read(&self) -> Result<HeaderValue, Failure> {
+        let path = match self {
+            Self::Given(token) => return Ok(token.clone()),
+            Self::File(path) => path,
+        };
+        let bytes = platform::file::read(path, TOKEN_BYTES_MAX)
+            .map_err(|error| Failure::refused(platform::file::describe(path, &error)))?;
+        let token = platform::text::decode(&bytes).ok().and_then(|it| it.trim().parse().ok());
+        let mut token: HeaderValue =
+            token.ok_or_else(|| Failure::refused(format!("{path} is not one line of text")))?;
+        token.set_sensitive(true);
+        Ok(token)
+    }
+}
+
 /// An HTTP/1.1 client. Clones share their connections.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
@@ -68,7 +95,7 @@ pub(crate) struct Client {
     /// Whether a server has ever responded. Until then, a refused connection is likely a typo.
     has_responded: Arc<AtomicBool>,
     /// Replaces an empty `Authorization` header, which is removed if there is no such token.
-    pub(crate) container_token: Option<HeaderValue>,
+    pub(crate) container_token: Option<ContainerToken>,
 }
 
 impl Client {
@@ -91,7 +118,8 @@ impl Client {
         let headers = request.headers_mut();
         if headers.get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
             headers.remove(AUTHORIZATION);
-            headers.extend(self.container_token.clone().map(|token| (AUTHORIZATION, token)));
+            let token = self.container_token.as_ref().map(ContainerToken::read).transpose()?;
+            headers.extend(token.map(|token| (AUTHORIZATION, token)));
         }
         let url = server_of(&request)?;
         let mut retry = Retry::new(self.policy.for_request(&request));

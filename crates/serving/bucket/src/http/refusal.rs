@@ -78,8 +78,9 @@ const CODES: [(&[&str], Refusal); 11] = [
 ];
 
 /// The codes of temporary failures that may come with a status below 500.
-const TEMPORARY_CODES: [&str; 9] = [
+const TEMPORARY_CODES: [&str; 10] = [
     "KMS.ThrottlingException",
+    "Throttling",
     "InternalError",
     "SlowDown",
     "ServiceUnavailable",

@@ -16,7 +16,7 @@ fn the_host_is_sent_in_the_case_in_which_it_is_signed() {
 #[test]
 fn container_credentials_need_no_token_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, "of file").unwrap();
+    std::fs::write(&file, "of file\r\n").unwrap();
     let keys = r#"{"AccessKeyId": "task", "SecretAccessKey": "s", "Token": "t",
                    "Expiration": "2200-01-01T00:00:00Z"}"#;
     let path = file.path().to_str().unwrap();

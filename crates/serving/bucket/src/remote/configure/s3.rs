@@ -12,6 +12,7 @@ use object_store::{ClientOptions, ObjectStore};
 use super::{Provider, SECRET_CHARACTERS_MIN, Setup, Stores, no_retries, of_variable};
 use crate::Location;
 use crate::failure::Failure;
+use crate::http::ContainerToken;
 use crate::location::endpoint;
 
 /// The prefixes of the regions that are not below `amazonaws.com`, and their domains.
@@ -58,11 +59,16 @@ impl Setup<'_> {
     ) -> Result<Provider<AwsCredential>, Failure> {
         let mut client = self.credentials_client.clone();
         // Without a token file, the library would ignore the container's URL and use the machine's
-        // role. With an empty file it sends an empty header, which our client replaces.
-        if builder.get_config_value(&S3Key::ContainerAuthorizationTokenFile).is_none() {
-            builder = builder.with_config(S3Key::ContainerAuthorizationTokenFile, "/dev/null");
-            client.container_token = self.variable(CONTAINER_TOKEN)?.as_deref().map(secret_header);
-        }
+        // role. With an empty file it sends an empty header, which our client replaces. The library
+        // must not read the real file, because a final newline makes it panic.
+        client.container_token =
+            match builder.get_config_value(&S3Key::ContainerAuthorizationTokenFile) {
+                Some(path) => Some(ContainerToken::File(path)),
+                None => self
+                    .variable(CONTAINER_TOKEN)?
+                    .map(|it| ContainerToken::Given(secret_header(&it))),
+            };
+        builder = builder.with_config(S3Key::ContainerAuthorizationTokenFile, "/dev/null");
         Ok(self.explained(self.built(builder.with_http_connector(client).build())?.credentials()))
     }
 
