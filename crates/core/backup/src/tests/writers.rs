@@ -506,6 +506,25 @@ fn an_outage_ends_for_all_members_although_no_object_can_be_replaced() {
 }
 
 #[test]
+fn the_object_of_a_writer_expires_only_if_both_clocks_agree() {
+    const MONTH_MS: u64 = 31 * 86_400_000;
+    for is_store_late in [false, true] {
+        let (mut site, store_time) = (Site::new(), Arc::new(Time::default()));
+        let bucket = Arc::new(MemoryBucket::new(store_time.clone()));
+        site.destination.bucket = bucket.clone();
+        site.member(1, 1, &[]).run(["a"]);
+        site.wait(MONTH_MS / 1000);
+        store_time.0.store(if is_store_late { MONTH_MS } else { 0 }, Ordering::Relaxed);
+        let mut later = site.member(2, 2, &[]);
+        for (wait, expected) in [(0, 2), (600, 2 - usize::from(is_store_late))] {
+            site.wait(wait);
+            later.run(0..5);
+            assert_eq!(bucket.list(WRITERS).unwrap().len(), expected);
+        }
+    }
+}
+
+#[test]
 fn a_restart_far_from_the_base_needs_no_new_base() {
     let mut site = Site { base_interval: Duration::MAX, ..Site::new() };
     site.destination.recipients.clear();

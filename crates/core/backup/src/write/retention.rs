@@ -36,6 +36,11 @@ impl Ages {
         Self { started: now, now, notes: BTreeMap::new() }
     }
 
+    /// Whether a clock that was wrong at the start has had time to be corrected.
+    pub(super) fn has_settled(&self) -> bool {
+        self.now.since(self.started) >= START_WAIT_MAX
+    }
+
     /// Takes note of a new listing.
     pub(super) fn advance(&mut self, now: Moment, notes: &[Note]) -> &Self {
         let first_listed = |note: &Note| (*note, self.notes.get(note).copied().unwrap_or(now));

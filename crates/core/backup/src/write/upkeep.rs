@@ -378,9 +378,12 @@ impl Upkeep {
         let objects = timeline.segments.iter().map(|it| &it.object).chain(note_objects);
         let mut objects =
             Vec::from_iter(objects.filter(|it| redundant.contains(&it.name)).cloned());
-        if !std::mem::replace(&mut self.are_writers_pruned, true) {
+        if self.ages.has_settled() && !std::mem::replace(&mut self.are_writers_pruned, true) {
             let writers = self.destination.bucket.list(WRITERS).unwrap_or_default().into_iter();
-            let cutoff = now_ms.saturating_sub(millis(WRITER_LIFETIME));
+            // As for history, the store's clock must agree. Members upload independently of each
+            // other while their objects are missing.
+            let store_ms = writers.as_slice().iter().map(|it| it.modified_ms).max().unwrap_or(0);
+            let cutoff = now_ms.min(store_ms).saturating_sub(millis(WRITER_LIFETIME));
             let is_old = |it: &Object| it.modified_ms < cutoff && parse_writer(&it.name).is_some();
             objects.extend(writers.filter(is_old));
         }
