@@ -120,6 +120,8 @@ impl Raft {
         let mut log =
             Log::restore(restored.base, restored.entries, &hard).map_err(ConfigError::Log)?;
         let logged_commit = log.committed();
+        // Do this before raising the commit index. The proven index would otherwise count as
+        // synced, although no hard state on disk has it.
         if config.durable_changes {
             log.hold_changes();
         }
@@ -162,6 +164,8 @@ impl Raft {
             prev_soft_state: SoftState { leader: MemberId::NONE, role },
         };
         raft.become_follower(raft.term, MemberId::NONE);
+        // Start from the logged commit index, so that the first `Ready` writes a higher proven one.
+        // Otherwise a change that it commits would wait for a sync that is never requested.
         raft.prev_hard_state = HardState { commit: Some(logged_commit.0), ..raft.hard_state() };
         // A torn write can keep an entry and lose the hard state after it. This member has not
         // voted in the entry's term, because a vote is synced before it is sent.
@@ -216,6 +220,8 @@ impl Raft {
     /// Whether this member may start an election. It must be a voter, must have applied all
     /// committed configuration changes, and must not be leading or installing a snapshot.
     pub fn can_campaign(&self) -> bool {
+        // With a committed change unapplied, this member would count outdated voters. Their quorum
+        // need not overlap with the current one, so a term could get two leaders.
         self.role != Role::Leader
             && self.is_promotable()
             && !self.log.has_unapplied_conf_change(self.configured)
@@ -239,6 +245,9 @@ impl Raft {
     /// [`Self::step`]. If the append had a snapshot, call [`Self::applied`] once that is installed.
     pub fn appended(&mut self, receipt: &AppendReceipt) {
         assert!(receipt.term <= self.term, "the receipt is from a future term");
+        // Comparing positions is not enough. One leader can replace an entry, and the next can
+        // restore it. The old receipt would then mark the entry as stable, while a queued write is
+        // about to overwrite it on disk.
         if receipt.term == self.term
             && let Some(last) = receipt.last
         {
@@ -307,6 +316,8 @@ impl Raft {
     fn take_append(&mut self) -> Option<Append> {
         let hard = self.hard_state();
         let changed = hard != self.prev_hard_state;
+        // A waiting message gets an append even if there is nothing to write. Sent at once, it
+        // could acknowledge entries that an earlier write has not synced yet.
         if !changed && !self.log.has_untaken() && self.after_append.is_empty() {
             return None;
         }
@@ -320,6 +331,8 @@ impl Raft {
             commits_change || must_sync(ballot_changed, snapshot.is_some(), !entries.is_empty());
         let receipt = AppendReceipt {
             term: self.term,
+            // Set this even for a write without entries. After a change of term, the receipts of
+            // earlier writes are ignored, so their entries would otherwise stay unstable.
             last: self.log.has_unstable_entries().then(|| self.log.last()),
             snapshot: snapshot.as_ref().map(|snapshot| snapshot_position(snapshot).index),
             commit: commits_change.then(|| self.log.committed()),
@@ -414,6 +427,8 @@ impl Raft {
     /// current term.
     pub(crate) fn maybe_commit(&mut self) -> bool {
         let at = self.tracker.committed();
+        // An entry of an earlier term can be replaced even after a quorum has stored it, so
+        // committing it here could lose an acknowledged write. `lib.rs` has an example.
         let is_of_term =
             || self.log.term(at) == Some(self.term) || is_on(Mutant::CommitEarlierTerm);
         if at <= self.log.committed() || !is_of_term() {

@@ -153,6 +153,8 @@ impl Raft {
 
     fn reset(&mut self, term: Term) {
         self.archive.clear();
+        // Keep the vote within a term. A candidate that becomes a follower could otherwise vote a
+        // second time.
         if self.term != term {
             self.term = term;
             self.vote = MemberId::NONE;
@@ -167,6 +169,7 @@ impl Raft {
         self.conf_change_until = LogIndex(0);
         (self.append_due, self.heartbeat_due) = (false, false);
         self.reads.forget();
+        // Otherwise the grants of a pre-vote or of an earlier election would count as votes.
         self.tracker.forget_votes();
         let (own, last) = (self.config.id, self.log.last().index);
         for (id, progress) in self.tracker.members_mut() {
@@ -179,6 +182,7 @@ impl Raft {
 
     fn draw_election_timeout(&mut self) {
         let ticks = self.config.election_ticks;
+        // With equal timeouts, the members could keep campaigning together and splitting the vote.
         let extra = self.rng.below(u64::from(ticks));
         self.election_timeout = ticks + u32::try_from(extra).unwrap_or(0);
     }
@@ -225,6 +229,8 @@ impl Raft {
         // The uncommitted entries may include a configuration change, so allow no new change until
         // they are applied.
         self.conf_change_until = self.log.last().index;
+        // Earlier entries are committed only together with an entry of this term. Without this one,
+        // they and all reads would wait for the next proposal.
         self.append_empty();
     }
 

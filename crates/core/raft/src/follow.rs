@@ -26,6 +26,8 @@ impl Raft {
         check_consecutive(before, &message.entries, Term(message.term()))?;
         let answer = message::to(from, MessageType::MsgAppResp);
         let committed = self.log.committed();
+        // `before` may be compacted, so the append could be rejected although the logs match. They
+        // always match up to the commit index, so let the leader continue from there.
         if before.index < committed {
             self.send(Message { index: Some(committed.0), ..answer });
             return Ok(());
@@ -37,6 +39,8 @@ impl Raft {
             Some(_) if is_on(Mutant::AcknowledgeEntireLog) => {
                 self.send(Message { index: Some(self.log.last().index.0), ..answer });
             }
+            // Acknowledge only what the append has covered. Later entries may be from another
+            // leader, and this leader would count them as copies of its own.
             Some(last) => self.send(Message { index: Some(last.0), ..answer }),
             None => {
                 let at = before.index.min(self.log.last().index);
@@ -95,6 +99,8 @@ impl Raft {
         if position.index.0 > NUMBER_MAX || position.term.0 > message.term() {
             return Err(StepError::Malformed("the index or term of the snapshot is too large"));
         }
+        // If the snapshot is not used, the log may end with another leader's entries, which must
+        // not be acknowledged.
         let reached = if self.restore(snapshot, position)? {
             self.log.last().index
         } else {
@@ -108,6 +114,7 @@ impl Raft {
     /// Replaces the log with the snapshot. Returns false if the log already has the snapshot's
     /// entries, or if this member is not in the snapshot's configuration.
     fn restore(&mut self, snapshot: Snapshot, position: Position) -> Result<bool, StepError> {
+        // A delayed snapshot would take the state back.
         if position.index <= self.log.committed() {
             return Ok(false);
         }
@@ -121,12 +128,16 @@ impl Raft {
         if tracker.progress(self.config.id).is_none() {
             return Ok(false);
         }
+        // The log may continue with entries that this member has acknowledged. Replacing it would
+        // drop copies that the leader has counted towards a commit.
         if self.log.has(position) && !is_on(Mutant::SnapshotReplacesMatchingLog) {
             self.log.commit_to(position.index);
             return Ok(false);
         }
         self.snapshot = Some(snapshot.clone());
         self.log.install(snapshot, position);
+        // This member never applies the changes that the snapshot covers, so it would otherwise
+        // keep outdated voters.
         if !is_on(Mutant::SnapshotKeepsMembers) {
             self.tracker = tracker;
         }

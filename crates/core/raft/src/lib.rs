@@ -1,6 +1,35 @@
 //! The raft core, without I/O. It takes ticks, messages, proposals and storage receipts, and
 //! returns the work to do as a [`Ready`].
 //!
+//! Raft makes the members of a cluster agree on one log. `docs/how-it-works/writes-and-reads.md`
+//! introduces leaders, terms, quorums and reads. The code relies on two further rules.
+//!
+//! **Logs that share a position are equal up to that position.** The [`Position`] of an entry is
+//! its index and the term of the leader that appended it. Each append names the position just
+//! before its entries, and a follower accepts the append only if it has that position. In this
+//! example, each cell shows the term of an entry:
+//!
+//! ```text
+//!  index      1  2  3  4
+//!  member a   1  1  1  3    led term 1, and now leads term 3
+//!  member b   1  1  2       led term 2, but sent its entry to no other member
+//!  member c   1  1  1       has just received entry 3 from a
+//! ```
+//!
+//! `a` sends entry 4 to `b`, to follow entry 3 of term 1. `b` has another entry there, so it
+//! rejects the append, and hints that the logs may match at index 2. `a` then sends entries 3 and
+//! 4, which replace entry 3 of `b`.
+//!
+//! **A leader commits an older entry only together with an entry of its own term.** In the picture,
+//! entry 3 of term 1 is on a quorum, but can still be lost. Suppose that `a` fails before it sends
+//! anything more. The last entry of `b` has a later term than that of `c`, so `c` votes for `b`,
+//! and `b` replaces entry 3. Once `c` has entry 4, `b` can no longer win. To commit older
+//! entries soon, every new leader begins by appending an empty entry.
+//!
+//! To read the code, start with `step.rs`, which dispatches messages, and `election.rs`. An entry
+//! then passes through `propose.rs` and `replicate.rs` on the leader, and `follow.rs` on a
+//! follower. `log.rs` holds the entries, and `core.rs` hands the resulting work to the caller:
+//!
 //! ```text
 //!            tick, step, propose, read_index            appended(receipt), applied(receipt)
 //!                       │                                          ▲

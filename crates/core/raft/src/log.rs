@@ -248,10 +248,14 @@ impl Log {
         entries: Vec<Entry>,
         committed: LogIndex,
     ) -> Option<LogIndex> {
+        // Without this check, another leader's entries could stay below the new ones, and be
+        // committed with them.
         if !self.matches_leader(before) {
             return None;
         }
         let last_new = LogIndex(before.index.0 + entries.len() as u64);
+        // Cut the log only at a conflict. A delayed or repeated append would otherwise remove later
+        // entries that this member has acknowledged.
         let known =
             entries.iter().take_while(|entry| self.term(index(entry)) == Some(term(entry))).count();
         if let Some(first) = entries.get(known) {
@@ -264,6 +268,7 @@ impl Log {
             self.cut(first);
             self.extend(entries.into_iter().skip(known));
         }
+        // The entries after `last_new` may differ from those that the leader has committed.
         self.commit_to(committed.min(last_new));
         Some(last_new)
     }

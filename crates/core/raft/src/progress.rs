@@ -107,6 +107,8 @@ impl Progress {
     /// Resets everything except `is_learner` for a new term. Probing starts at `next`.
     pub(crate) fn reset(&mut self, next: LogIndex) {
         self.enter(ProgressState::Probe);
+        // Another leader may replace the member's entries. A stale match could then commit an entry
+        // that no quorum has.
         if !is_on(Mutant::KeepOldMatches) {
             self.matched = LogIndex(0);
         }
@@ -152,6 +154,7 @@ impl Progress {
         if !matches!(self.state, ProgressState::Snapshot(_)) {
             return;
         }
+        // Forget the snapshot's index, or probing would start after entries that never arrived.
         if !ok {
             self.state = ProgressState::Snapshot(LogIndex(0));
         }

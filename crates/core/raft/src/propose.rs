@@ -99,6 +99,7 @@ impl Raft {
         if self.tracker.progress(self.config.id).is_none() {
             return Err(ProposeError::Removed);
         }
+        // New entries could keep the transferee from catching up before the transfer times out.
         if self.transferee.is_some() {
             return Err(ProposeError::Transferring);
         }
@@ -106,6 +107,8 @@ impl Raft {
         let mut until = self.conf_change_until;
         for (entry, index) in entries.iter_mut().zip(first.0..) {
             if let Some(change) = change_of(entry)? {
+                // Allow one pending change at a time. Members that are two changes apart can have
+                // quorums that do not overlap, and so elect two leaders.
                 let fits = until <= self.log.applied() && self.is_valid_change(&change);
                 if fits || self.config.disable_conf_change_validation {
                     until.0 = index;

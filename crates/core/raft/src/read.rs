@@ -77,6 +77,8 @@ impl Reads {
         self.unconfirmed.clear();
         self.confirmed = 0;
         self.asked = 0;
+        // The numbering starts again, so old confirmations would count for new reads, even if
+        // another leader has been elected since.
         if !is_on(Mutant::KeepReadConfirmations) {
             self.acknowledged.clear();
         }
@@ -140,6 +142,8 @@ impl Raft {
     pub fn is_readable(&self, index: LogIndex, term: Term) -> bool {
         let applied = self.log.applied();
         let has_index = index <= applied || is_on(Mutant::ReadBeforeApplied);
+        // A restarted etcd that is the only voter answers with its old commit index, which may lack
+        // acknowledged writes. An entry of its new term comes after all of them.
         let has_term = self.log.term(applied) >= Some(term)
             || is_on(Mutant::TrustEarlyReadIndex)
             || is_on(Mutant::ReadBeforeFirstCommit);

@@ -46,6 +46,8 @@ impl Raft {
             return Err(StepError::Local(kind));
         }
         self.check_origin(&message, kind, from)?;
+        // Do this before the checks below can drop the message. A member that does not learn of a
+        // committed change keeps the old voters, and may wait for a removed member's vote for ever.
         if message::is_about_votes(kind) {
             self.adopt_commit(&message);
         }
@@ -166,6 +168,8 @@ impl Raft {
                 && self.leader != MemberId::NONE
                 && !self.suspects_leader()
                 && self.election_elapsed < self.config.election_ticks;
+            // Ignore the request and its term. Otherwise a member that was removed, or that has
+            // lost only its own link to the leader, could depose a working leader.
             if has_leader && !forced {
                 let left = self.config.election_ticks - self.election_elapsed;
                 let reason = format!(": lease is not expired (remaining ticks: {left})");
@@ -200,6 +204,9 @@ impl Raft {
     fn step_older_term(&mut self, kind: MessageType, from: MemberId) {
         let guarded = self.config.check_quorum || self.config.pre_vote;
         match kind {
+            // The response carries this member's term, which makes the sender step down. Otherwise
+            // a member whose term has run ahead could not rejoin: it ignores the leader, and its
+            // own requests for votes do not raise the others' terms.
             MessageType::MsgHeartbeat | MessageType::MsgApp if guarded => {
                 self.send(message::to(from, MessageType::MsgAppResp));
             }
@@ -217,6 +224,8 @@ impl Raft {
         let from = MemberId(message.from());
         let is_pre_vote = kind == MessageType::MsgPreVote;
         let answer = message::vote_response(kind);
+        // Without the comparison of logs, a candidate that lacks a committed entry could win, and
+        // then overwrite that entry.
         let is_granted = self.can_vote_for(message, is_pre_vote)
             && self.is_candidate_up_to_date(message)
             && !self.wins_tie(message);
@@ -224,6 +233,7 @@ impl Raft {
         if is_granted {
             // Respond with the requested term, because a pre-vote is for a future term.
             self.send(Message { term: message.term, ..message::to(from, answer) });
+            // Recording a pre-vote would overwrite the vote of this term, and allow a second one.
             if !is_pre_vote {
                 self.election_elapsed = 0;
                 self.vote = from;
@@ -241,6 +251,7 @@ impl Raft {
         if is_on(Mutant::VoteTwice) {
             return true;
         }
+        // If a member voted for two candidates in one term, both could reach a quorum.
         self.vote.0 == message.from()
             || (self.vote == MemberId::NONE && self.leader == MemberId::NONE)
             || (is_pre_vote && message.term() > self.term.0)

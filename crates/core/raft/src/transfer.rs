@@ -73,6 +73,8 @@ impl Raft {
 
     /// Sends `MsgTimeoutNow` to the transferee, as soon as it has the complete log.
     pub(crate) fn try_hand_over(&mut self, to: MemberId) -> bool {
+        // A transferee that lacks entries would end this leader's term, and could then lose the
+        // election.
         let is_ready = self.has_complete_log(to);
         if is_ready {
             // Send the batched commit index first, because `MsgTimeoutNow` ends this term.
