@@ -278,6 +278,8 @@ impl Commits {
             self.snapshot = upto;
             self.snapshot_bytes = 0;
             self.snapshot_forced = false;
+            // The record comes first. Until it is durable, a restart begins at the previous
+            // snapshot, and needs the segments that are released here.
             effects.log.push(LogEffect::RecordSnapshot(snapshot));
             effects.log.push(LogEffect::Release(upto));
         }
@@ -299,6 +301,8 @@ impl Commits {
     ) -> bool {
         match self.stage {
             Stage::Idle if self.is_due(now, applied, last) => {
+                // Only the callers that wait now join this commit. A later caller may expect
+                // entries that are applied after the freeze.
                 self.committing_tickets.append(&mut self.waiting);
                 self.committing_snapshots.append(&mut self.waiting_snapshots);
                 (self.is_replaced, self.next_shrink) = (false, None);
@@ -307,6 +311,8 @@ impl Commits {
                 effects.apply.push(ApplyEffect::Freeze);
                 false
             }
+            // Wait, or a crash could leave entries in the database that the log does not know to be
+            // committed.
             Stage::Frozen(upto) if upto > synced_commit => true,
             Stage::Frozen(upto) => {
                 let to_disk = upto > self.snapshot && self.snapshot_due(upto);

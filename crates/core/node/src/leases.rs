@@ -117,6 +117,8 @@ impl Leases {
         let mut confirmed = std::mem::take(&mut self.confirmed);
         confirmed.retain(|&(Waiting { ticket, id, request, .. }, index)| {
             let is_behind = applied < index;
+            // The unapplied entries may change the keys, or revoke the lease. An answer now could
+            // list outdated keys, or promise a TTL for a lease that is about to end.
             if is_behind && (request == LeaseRequest::Keys || self.is_revoked(raft, id)) {
                 return true;
             }
@@ -129,6 +131,8 @@ impl Leases {
                 },
                 LeaseRequest::TimeToLive | LeaseRequest::Keys => lessor.time_to_live(id, now),
             };
+            // The grant may be among the unapplied entries. "Not found" would then make the client
+            // give up a valid lease.
             let may_be_granted = is_behind && found.is_none();
             if !may_be_granted {
                 completions.push(Completion::Lease(ticket, Ok(found)));

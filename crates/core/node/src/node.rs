@@ -376,6 +376,8 @@ impl Node {
     }
 
     fn tick_raft(&mut self) {
+        // A draining member ignores its peers. With ticks, it could start an election, and then
+        // drop the votes.
         if matches!(self.shutdown, Shutdown::Draining | Shutdown::Stopped) {
             return;
         }
@@ -477,12 +479,16 @@ impl Node {
         let was_unconfirmed = self.pause.holds_proposals();
         self.take_ready();
         self.read_old_entries();
+        // Raft's output may have confirmed the leader after a pause. That alone is no effect, so
+        // the turn could end, and leave the held proposals waiting for the next input.
         if was_unconfirmed && !self.pause.holds_proposals() {
             self.release_held();
             self.take_ready();
             self.read_old_entries();
         }
         self.advance_repair();
+        // This also pauses database commits, so it must precede `advance_commits`. Otherwise a
+        // commit could begin on the database that is being replaced.
         self.advance_install();
         self.hand_out_entries();
         if self.manages_leases() {

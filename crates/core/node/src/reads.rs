@@ -176,6 +176,8 @@ impl Reads {
     /// Records the read index that raft returned for the batch with that context.
     pub(crate) fn found(&mut self, &ReadState { index, term, ref context }: &ReadState) {
         let Ok(context) = context[..].try_into().map(u64::from_be_bytes) else { return };
+        // Ignore a late answer for an earlier batch. Its index may be older than a write that these
+        // reads have to see.
         if let Some(asked) = self.asked.take_if(|asked| asked.contexts.contains(&context)) {
             self.found.push_back(Found { index, term, tickets: asked.tickets, until: asked.until });
         }

@@ -75,6 +75,8 @@ impl Node {
     /// Appends a bound proposal if this member leads its term, and otherwise drops it.
     pub(super) fn append_bound(&mut self, message: Message) {
         let status = self.raft.status();
+        // The sender repeats the proposal if the named term ends without it. If a later leader
+        // appended it too, it could be applied twice.
         let is_in_term = status.role == Role::Leader && message.term() == status.term.0;
         if is_in_term || is_on(Mutant::BoundToAnyTerm) {
             let r#type = Some(MessageType::MsgProp.into());

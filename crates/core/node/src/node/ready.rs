@@ -82,6 +82,8 @@ impl Node {
     /// Hands committed entries to the apply worker, while its queue has room and uncommitted
     /// changes are within their memory limit.
     pub(super) fn hand_out_entries(&mut self) {
+        // Raft offers the entries after a snapshot as soon as the snapshot is logged. They must
+        // wait until its installation is queued, or they would be applied to the old state.
         while self.applying.len() < APPLYING_MAX
             && !self.commits.is_full()
             && !self.is_damaged()

@@ -30,6 +30,8 @@ impl Node {
                 if synced {
                     self.log.synced_commit = self.log.written_commit;
                 }
+                // These messages have waited for the disk. A vote that is lost in a crash could
+                // give a term two leaders, and a lost append could lose a committed entry.
                 for message in after {
                     if message.to() == self.config.member.0 {
                         let _dropped = self.raft.step(message);
@@ -43,6 +45,8 @@ impl Node {
                 }
             }
             (Logging::Sync(commit), LogReceipt::Synced) => {
+                // The sync does not cover commit indexes that were queued after it. Counting them
+                // would let the database get ahead of the log.
                 (self.log.written_commit, self.log.synced_commit) = (commit, commit);
                 self.log.is_syncing = false;
             }
@@ -89,6 +93,8 @@ impl Node {
                         self.completions.push(Completion::Published);
                     }
                 }
+                // Do this after the finished proposals are forgotten. A proposal in this batch
+                // could otherwise count as lost, and be applied twice.
                 if let Some(term) = self.raft.log().term(index) {
                     self.repeat_lost(term);
                 }

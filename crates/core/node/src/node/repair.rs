@@ -147,6 +147,8 @@ impl Node {
     fn record_lent(&mut self, snapshot: Snapshot) -> Option<Snapshot> {
         let (log, index) = (self.raft.log(), snapshot_position(&snapshot).index);
         let awaits_log = !is_on(Mutant::RepairAheadOfLog);
+        // The lender may be ahead of this member. If its database were installed now, a restart
+        // could find entries in the database that the log lacks.
         let is_ahead = index > log.committed() || index > log.stable();
         if is_ahead && awaits_log || self.commits.is_saving_snapshot() {
             return Some(snapshot);
@@ -158,6 +160,8 @@ impl Node {
         let metadata = snapshot.metadata.clone().unwrap_or_default();
         let now = self.raft.tracker().configuration().conf_state();
         let changes = conf_changes_between(&now, &metadata.conf_state.unwrap_or_default());
+        // This member skips the entries that the database covers, so raft would otherwise miss
+        // their membership changes.
         if !is_on(Mutant::RepairKeepsMembers) {
             self.change_configuration(&changes);
         }

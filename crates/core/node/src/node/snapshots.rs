@@ -192,6 +192,8 @@ impl Node {
         let to = MemberId(message.to());
         let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
         if self.is_stopping() || !self.snapshots.recipients.begin(to, index, self.now) {
+            // Raft pauses its appends to the member until the transfer ends. Without this report,
+            // the member would not catch up.
             if !is_on(Mutant::ForgetDeferredSnapshot) {
                 self.raft.report_snapshot(to, false);
             }
@@ -204,6 +206,8 @@ impl Node {
     pub(super) fn advance_install(&mut self) {
         self.commits.hold(self.is_replacing_state() || self.is_damaged());
         let is_free = self.snapshots.installing.is_none() && self.commits.is_quiet();
+        // If the database were replaced before the log has the snapshot, a crash would leave it
+        // ahead of the log.
         let is_due = |it: &mut Install| it.is_logged || is_on(Mutant::InstallBeforeLogged);
         let Some(install) = self.snapshots.install.take_if(|it| is_free && is_due(it)) else {
             return;
