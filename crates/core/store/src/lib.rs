@@ -6,6 +6,8 @@
 //!                 └─► Shared: views, leases, watchers, members, alarms ─► readers
 //! ```
 //!
+//! [`mvcc`] explains how keys and their history are stored.
+//!
 //! *Invariants.* The same entries applied to the same state produce the same rows, byte for byte,
 //! on every Quorate and etcd member. The current time is passed in as an argument. The crate uses
 //! no randomness, no threads, and no I/O except reads through a database view.

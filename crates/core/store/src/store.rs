@@ -375,6 +375,9 @@ impl Store {
         let obsolete_buckets = std::mem::take(&mut self.obsolete_buckets);
         let table = Arc::clone(&self.tables.active);
         let (index, term) = self.applied;
+        // The applied index is committed in the same batch as the rows. If it were behind them
+        // after a crash, entries would be applied twice; if it were ahead, entries would be
+        // skipped.
         let applied = (index > LogIndex(0)).then(|| schema::applied(self.covered(), term));
         self.frozen = index;
         let digest_update = Mutex::new(Some(Update {
@@ -405,6 +408,8 @@ impl Store {
             self.replace_tables(Tables { active, frozen: None, database, exempt_bytes });
         }
         let active = Arc::clone(&self.tables.active);
+        // Drop the frozen table and switch the database in one view. A reader between two such
+        // steps would find the committed rows in neither.
         self.replace_tables(Tables { active, frozen: None, database: view, exempt_bytes });
     }
 
@@ -450,6 +455,8 @@ impl Store {
             self.core.index.write().set_compacted(at);
         }
         self.compacted = at;
+        // Record the compaction before it removes any row. Otherwise, after a crash, old revisions
+        // would be served from an incomplete history.
         self.store_compaction(at);
         let is_hashed = self.tables.database.in_use_bytes() <= self.options.hashed_bytes_max
             || self.shared.has_hashing_peer.load(Ordering::Relaxed);

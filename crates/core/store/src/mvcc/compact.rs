@@ -174,6 +174,7 @@ impl Compaction {
     /// Lists up to `rows` rows, from change `from` of key `first`. A slice may end within a
     /// key, because one key can have millions of revisions.
     fn list(&mut self, index: &Index, first: &[u8], from: RevKey, mut rows: usize) -> Phase {
+        // With a hash, unchanged keys cannot be skipped: their rows would be left out of it.
         let since = if self.hashing.is_some() { Revision::NEVER } else { index.trimmed() };
         let is_unchanged = |totals: Totals| totals.newest() < since;
         let mut unfinished = None;
@@ -197,6 +198,8 @@ impl Compaction {
                     self.retained_delete_bytes += delete_bytes(row.row_bytes());
                 }
                 let is_lost = is_on(Mutant::CompactionRemovesNewest) && at.main == self.at;
+                // The retained row stays however old it is. Without it, a key that has not changed
+                // since would lose its value.
                 if Some(at) != retained || is_lost {
                     self.dropped.push(at, tombstone);
                 } else if let Some((_, retained)) = &mut self.hashing {
@@ -209,6 +212,8 @@ impl Compaction {
             unfinished.is_none()
         });
         let next = next.map(|key| Phase::List { key, from: RevKey::default() });
+        // Trim only when the list is complete. Rows that the index has dropped cannot be listed any
+        // more, and would stay in the database.
         unfinished.or(next).unwrap_or(Phase::Trim { key: Box::default() })
     }
 

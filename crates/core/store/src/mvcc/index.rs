@@ -292,6 +292,8 @@ impl Index {
             size.key_bytes -= key_bytes;
             false
         });
+        // Set this only after the last chunk. The remaining chunks could otherwise be skipped as
+        // already compacted.
         if next.is_none() {
             self.trimmed = at;
         }
@@ -335,6 +337,8 @@ pub(crate) fn visit(
     let mut next: Option<Box<[u8]>> = None;
     loop {
         let index = index.read();
+        // A compaction may have removed versions while the lock was released. Their keys would
+        // silently be missing from the result.
         if is_compacted(&index, at, next.is_none()) {
             return Err(index.missing());
         }

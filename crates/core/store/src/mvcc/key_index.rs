@@ -468,6 +468,7 @@ impl KeyIndex {
             }),
             Self::Deleted(deleted) => {
                 let (newest, put) = deleted.newest(at)?;
+                // A delete at `at` itself is retained, or a watch from `at` would miss it.
                 (at <= deleted.at().main)
                     .then_some(Retained { at: newest, tombstone: put.is_none() })
             }

@@ -1,11 +1,46 @@
 //! The multi-version key-value store: an in-memory index of keys and revisions, the rows in
 //! memtables and the database, and immutable views of both.
 //!
+//! A write never changes a stored value. It adds a *row* under a new revision, so readers can go on
+//! using older revisions while the writer continues. This is multi-version concurrency control
+//! (MVCC). `docs/how-it-works/revisions.md` explains revisions and compaction. The history from
+//! that chapter is stored like this:
+//!
+//! ```text
+//!  index: revisions by key     rows: changes by revision          layer
+//!  /app/color   2  4  6        2  put /app/color = blue           database
+//!  /app/size    3  5 (delete)  3  put /app/size = 10              database
+//!                              4  put /app/color = green          database
+//!                              5  delete /app/size                frozen memtable
+//!                              6  put /app/color = red            active memtable
+//! ```
+//!
+//! To read `/app/color` at revision 5, a reader finds revision 4 in the index, and fetches that
+//! row. For `/app/size` it finds a delete, so that key does not exist at revision 5. The index is
+//! only in memory, and is rebuilt from the rows at a start. A row is stored under a [`RevKey`],
+//! which also numbers the changes within one transaction.
+//!
+//! New rows go into the active *memtable*, a list in memory. A database commit freezes that table
+//! and writes it to disk, while the writer fills a new one (`backend.rs`).
+//!
+//! There is only one writer, so transactions never conflict. There is no rollback either: a
+//! transaction is checked completely before its first change (`txn.rs`). The writer then adds its
+//! changes to the index and the memtable, which it shares with the readers. They do not see these
+//! changes yet, because each reader has a [`View`], and ignores all revisions after that of its
+//! view. Publishing the next view makes the entire transaction visible at once:
+//!
 //! ```text
 //!  writer ── put, delete ──► index (revisions by key) ──┐
 //!    │                       tables (rows by revision) ─┼─► View { revision, compacted } ──► reads
 //!    └── entry complete: publish the next View ─────────┘
 //! ```
+//!
+//! A view keeps its rows alive, but has no index of its own. A compaction (`compact.rs`) removes
+//! old revisions from the shared index, so a read checks for a compaction each time it takes the
+//! index's lock.
+//!
+//! To read the code, follow a put through `write.rs`, `index.rs` and `key_index.rs`, and a read
+//! through `view.rs` and `range.rs`. The crate's `store.rs` publishes the views.
 //!
 //! *Invariants.*
 //! 1. `compacted <= revision`, and a read at `r` succeeds for `compacted <= r <= revision`.

@@ -372,6 +372,8 @@ impl View {
                 }
                 true
             })?;
+            // Read the rows only after the index's lock is released, or a slow disk would block the
+            // writer.
             piece.flush(&mut reader, sink)?;
             if let Some(rest) = rest {
                 // The page is full, so the remaining keys only need to be counted.

@@ -154,6 +154,7 @@ impl<'a> Writer<'a> {
         let found = {
             let mut index = self.before.core.index.write();
             let found = index.put(key, at, payload);
+            // A keys-only read skips the row of an unmarked key, and would omit the lease.
             if lease != LeaseId::default() {
                 index.mark_leased(key);
             }
@@ -171,6 +172,7 @@ impl<'a> Writer<'a> {
         if old == lease {
             return;
         }
+        // Otherwise revoking the old lease could delete a key that no longer belongs to it.
         if old != LeaseId::default() {
             self.lessor.detach(key);
         }
@@ -197,6 +199,8 @@ impl<'a> Writer<'a> {
     ) -> Result<DeleteRangeResponse, TxnError> {
         self.pass.deletes += 1;
         self.pass.ranges += u64::from(request.prev_kv);
+        // `defers_previous` comes first, because it must count every deletion. Otherwise the
+        // deferred rows of later operations would go to the wrong part of the response.
         let returns_rows = !self.defers_previous(request)? && request.prev_kv;
         let (before, changed_before, mut prev_kvs) = (self.before, self.changed, Vec::new());
         let mut reader = returns_rows.then(|| before.tables.reader());
@@ -204,6 +208,8 @@ impl<'a> Writer<'a> {
         loop {
             let (mut keys, mut bytes) = (Vec::<(Box<[u8]>, RevKey)>::new(), 0);
             let from = last.as_deref().unwrap_or(&request.key);
+            // Only collect the keys here. Deleting them would deadlock, because `visit` holds the
+            // index's lock.
             index::visit(&before.core.index, from, end, self.revision(), |key, found| {
                 keys.push((key.into(), found.modified));
                 bytes += size_of::<(Box<[u8]>, RevKey)>() + key.len();
@@ -269,6 +275,7 @@ impl<'a> Writer<'a> {
         if is_on(Mutant::DeleteKeepsLease) {
             return;
         }
+        // Otherwise revoking the lease would delete a later key of the same name.
         self.lessor.detach(key);
     }
 
@@ -280,6 +287,8 @@ impl<'a> Writer<'a> {
         has_caller: bool,
     ) -> Result<TxnResponse, TxnError> {
         self.has_caller = has_caller;
+        // Decide and check everything before the first change. There is no rollback, so a later
+        // rejection would leave half a transaction in the index and the memtable.
         let path = Path::decide(self.before, request)?;
         let mut checks = Counts { ranges: path.compares(), ..Counts::default() };
         let checked = path.check(self.before, self.lessor, request, &mut checks.ranges);
