@@ -38,6 +38,8 @@ impl Locked {
             return Err(Error::NoSegment { dir: dir.to_owned(), index });
         };
         let last = read.last.max(index);
+        // A hard state follows the entries that it commits, so no torn write explains this. The
+        // member would start without committed entries.
         if LogIndex(read.state.commit()) > last {
             let what = format!("commit index {} but the last entry is {last}", read.state.commit());
             return Err(Error::corrupt(&tail.path, end.offset, what));
@@ -70,6 +72,8 @@ impl Locked {
         }
         let mut repaired = None;
         if let Some(tail) = segments.last() {
+            // Cut off the torn bytes instead of overwriting them. Leftovers behind the new records
+            // could look like damage at the next start.
             if let Some(reason) = end.torn {
                 repaired = Some(repair::truncate_torn(&*disk, &dir, tail, end.offset, reason)?);
             }

@@ -11,6 +11,8 @@
 //! append fills a segment, the segment is cut: it is truncated to its used length and synced, and
 //! the preallocated spare becomes the new tail.
 //!
+//! At a start, the records are *replayed* to rebuild raft's log. `replay.rs` explains how.
+//!
 //! *Invariants.*
 //! 1. The log has no gaps: an entry's index exceeds the last index by at most one.
 //! 2. A segment gets its final name only after its header and all earlier segments are synced.
@@ -158,6 +160,8 @@ pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<walpb::Snapshot>, Er
         }
         Ok(())
     })?;
+    // A crash can keep the record of a received snapshot, and lose the hard state after it. That
+    // snapshot was never installed, so a start must not begin at it.
     found.retain(|snapshot: &walpb::Snapshot| snapshot.index() <= state.commit());
     Ok(found)
 }
@@ -335,6 +339,8 @@ impl Wal {
                 self.flush()?;
             }
         }
+        // The hard state goes last, so that a torn write cannot keep a commit index and lose the
+        // entries that it covers.
         if let Some(state) = state.filter(|state| !is_empty(state)) {
             self.append_state(*state);
         }
@@ -368,6 +374,8 @@ impl Wal {
             return Ok(());
         }
         let synced = self.tail().file.sync_data().context("sync", &self.tail().path);
+        // Never retry. The kernel may have marked the unwritten pages as clean, so a second sync
+        // could succeed without writing them.
         self.stop_on_failure(synced)?;
         self.unsynced = false;
         Ok(())
@@ -469,6 +477,8 @@ impl Wal {
         let tail = self.tail();
         tail.file.set_len(self.offset).context("truncate", &tail.path)?;
         let name = Name { sequence: tail.name.sequence + 1, first: self.last.next() };
+        // Sync this segment before the next one gets its name. Replay rejects a torn end in any
+        // segment but the last.
         self.unsynced = true;
         self.sync()?;
         let spare = match self.spare.take() {
@@ -477,6 +487,7 @@ impl Wal {
         };
         self.encoder.crc();
         self.encoder.bytes(Kind::Metadata, &self.metadata);
+        // Repeat the hard state, or the term and the vote could be purged with the older segments.
         if !is_empty(&self.state) {
             self.encoder.message(Kind::State, &self.state);
         }
@@ -489,10 +500,14 @@ impl Wal {
         });
         self.offset = 0;
         self.sync()?;
+        // Rename only after the sync. A crash could otherwise leave a segment without a header,
+        // which replay rejects.
         self.disk.rename(&spare.path, &path).context("rename to", &path)?;
         if let Some(tail) = self.segments.back_mut() {
             tail.path = path;
         }
+        // Otherwise a crash could undo the rename, and lose the entries that are synced to this
+        // segment later.
         self.sync_dir(&self.dir)
     }
 

@@ -117,6 +117,7 @@ impl Reader {
             Sizes::Short(what) | Sizes::Malformed(what) => return Ok(Frame::Broken(what)),
         };
         let start = offset + LENGTH_BYTES;
+        // Check the header first, so that a damaged length cannot cause a huge read.
         if let Err(what) = self.head(start, record)? {
             return Ok(Frame::Broken(what));
         }
@@ -194,6 +195,8 @@ impl Reader {
             return Ok(Ending::Torn(what));
         }
         let offset = self.position;
+        // Test this first. A flipped bit can make a length exceed the file, which would pass for a
+        // torn end below, and cut off acknowledged entries.
         if self.length_bit_explains(crc)? {
             return Ok(Ending::Damaged("one bit of a length is wrong"));
         }
@@ -229,6 +232,8 @@ impl Reader {
         crc: u32,
         broken: &'static str,
     ) -> io::Result<Ending> {
+        // Test this first. A value may contain a sector of zeros, so a record with a flipped bit
+        // could pass for torn below.
         if self.record_bit_explains(record, crc)? {
             return Ok(Ending::Damaged("one bit of a record is wrong"));
         }

@@ -56,6 +56,8 @@ pub(super) fn truncate_torn(
         }
         return Err(error).context("copy the torn log to", &copy);
     }
+    // Make the copy durable before truncating. Some damage looks like a torn end, and a crash could
+    // otherwise destroy the records behind it.
     target.sync_data().context("sync", &copy)?;
     disk.sync_dir(dir).context("sync", dir)?;
     segment.file.set_len(offset).context("truncate", &segment.path)?;

@@ -1,5 +1,33 @@
 //! Iterates over all records of a WAL and decodes their messages.
 //!
+//! The WAL is only appended to, but raft's log is not: a new leader can replace its last entries,
+//! and a snapshot can replace all of it. The WAL therefore holds the history of the log, and
+//! *replay* repeats that history to find the log's last state. `docs/how-it-works/crashes.md`
+//! explains what a member does with the result, and `docs/internals/formats.md` describes the
+//! bytes.
+//!
+//! Replay starts from a snapshot, and collects the entries after it and the last hard state. In
+//! this example, that snapshot has term 1 and index 2, and `1/3` stands for term 1 and index 3:
+//!
+//! ```text
+//!  record                     entries so far
+//!  entry 1/2                  none        the snapshot covers this entry
+//!  entry 1/3                  1/3
+//!  entry 1/4                  1/3 1/4
+//!  state: term 1, commit 2    1/3 1/4
+//!  snapshot 1/2               1/3 1/4     the log has 1/2, so its later entries stay
+//!  entry 2/3                  2/3         a new leader has replaced entries 3 and 4
+//!  state: term 2, commit 2    2/3
+//!  half of entry 2/4          2/3         a torn end: never synced, so never acknowledged
+//! ```
+//!
+//! A snapshot from a leader may instead end with an entry that the log does not have. The entries
+//! before its record then belong to a log that was replaced, and are dropped.
+//!
+//! [`walk`] visits the records, and [`Collector`] applies these rules. `reader.rs` verifies the
+//! checksums, and tells a torn end from damage. Replay itself changes no file: `locked.rs` cuts off
+//! a torn end later, once the caller has accepted the log.
+//!
 //! *Invariants.*
 //! 1. Every segment starts with a checksum record that continues the chain, followed by the
 //!    metadata, which is the same in all segments.
@@ -121,10 +149,14 @@ pub(super) fn walk_segment(
         }
     };
     let offset = reader.position();
+    // A segment gets its name only after its header is synced, so a broken header is damage. Taking
+    // it for a torn end would discard the entire segment.
     let (Some(crc), 2..) = (*chain, count) else {
         let what = broken.unwrap_or("the segment has no metadata record");
         return Err(Error::corrupt(path, offset, what));
     };
+    // Every segment but the last was synced completely. Taking its end for torn would drop
+    // acknowledged entries.
     let ending = match broken {
         _ if last => reader.classify(broken, crc).context("read", path)?,
         Some(what) => Ending::Damaged(what),
@@ -262,6 +294,9 @@ impl Collector {
             )));
         }
         self.start_found = true;
+        // Entries that continue the snapshot may be acknowledged, and must stay. Do not drop others
+        // yet either: if a crash has lost the hard state after this record, the member has gone on
+        // with its old log.
         self.is_replacing = !self.continues_start;
         self.install_if_committed();
         Ok(())
