@@ -350,6 +350,8 @@ impl Database {
         &mut self,
         make: impl FnOnce(&mut Writer<'_>, &View) -> Result<Option<PageId>, Error>,
     ) -> Result<bool, Error> {
+        // After a failed write or sync, it is unknown which state is on disk, and so which pages
+        // may be overwritten.
         if let Some(first) = &self.poisoned {
             return Err(Error::Poisoned { file: self.pager.path.clone(), first: first.clone() });
         }
@@ -381,10 +383,14 @@ impl Database {
             txid.0 += 1;
         }
         let meta = Meta { root, freelist: None, high_water: built.high_water, txid, ..old };
+        // The opened state must be durable before its free pages are overwritten. A power loss
+        // could otherwise bring back the previous state, which still uses them.
         self.write_again()?;
         self.poison_on_error(|database| database.write_pages(&built.pages))?;
         let first_page = &root_page.bytes()[..self.pager.page_size];
         let root_sum = if self.journal.is_some() { sum(first_page) } else { 0 };
+        // Store the checksums before the meta page. A process that is killed in between would
+        // otherwise leave a state without stored checksums.
         let sums = self.record_sums(&built, Stamp::new(&meta, root_sum));
         self.poison_on_error(|database| database.write_meta(&meta, root_sum))?;
         self.slot = txid.0 % 2;
@@ -402,6 +408,8 @@ impl Database {
     pub(super) fn release_unreachable(&mut self) {
         let live = self.pager.live();
         self.reclaim.settle(&live, |page| {
+            // The page will get new content. A cached copy could be served in its place, and the
+            // old checksum would report it as damaged.
             if !is_on(Mutant::FreePageStaysCached) {
                 self.pager.cache.remove(page.id);
             }
@@ -501,6 +509,7 @@ impl Database {
         if pages.is_empty() || is_on(Mutant::MetaBeforePages) {
             return Ok(());
         }
+        // Without this sync, a power loss could keep the meta page and lose a page that it needs.
         self.sync(PageId(0))
     }
 

@@ -10,6 +10,9 @@
 //! each bucket maps keys to values. Commits alternate between two meta pages, which point to the
 //! current top tree. A [`View`] is one state; its pages are not overwritten while it exists.
 //!
+//! `pager.rs` explains with an example how views share pages, and when a page is reused. `db.rs`
+//! has the steps of a commit.
+//!
 //! *Invariants.*
 //! 1. Every page reachable from the newest durable meta page is durable, and is not overwritten
 //!    until a newer meta page is durable. So a power loss at any moment leaves either the last

@@ -85,6 +85,8 @@ pub(super) fn first_view(pager: Arc<Pager>, meta: Meta) -> Result<View, Error> {
 pub(super) fn validate(view: &View, leaves: &Leaves) -> Result<(Free, reach::Reached), Error> {
     let reached = reach::walk(view.pager(), view.meta(), leaves)?;
     let free = unreached(&reached.pages, view.meta().high_water);
+    // The checksum file also lists pages that have become free. An unfinished commit may have
+    // overwritten them, and a scrub or a snapshot would then report damage.
     free.runs().for_each(|(id, pages)| view.pager().forget_sums(PageId(id), pages));
     view.set_live_pages(reached.pages.count() + FIRST);
     Ok((free, reached))

@@ -1,4 +1,31 @@
 //! Reads, validates and caches the pages of the file. Shared by the writer and all views.
+//!
+//! The database file is an array of *pages* of equal size, which form trees. A leaf page holds
+//! rows, and a branch page holds the numbers of its children. The *high-water mark* is the number
+//! of the first page that is not allocated.
+//!
+//! A commit never changes a page that is in use. It writes a changed leaf to a free page, and does
+//! the same with every branch above that leaf. Here, commit 8 changes a row in page 22:
+//!
+//! ```text
+//!  state 7:  page 20         state 8:  page 31
+//!            /     \                   /     \
+//!       page 21   page 22         page 21   page 30
+//! ```
+//!
+//! Both states share page 21. A reader with a view of state 7 goes on reading pages 20 and 22, and
+//! need not wait for the commit. If the power fails before state 8 is durable, state 7 is still
+//! intact; see `docs/how-it-works/crashes.md`.
+//!
+//! Commit 8 *retires* pages 20 and 22, but they cannot be reused while a view reads them. Each view
+//! therefore *pins* its state in the pager until the view is dropped. A commit begins by freeing
+//! the retired pages that no pinned state can reach (`freelist.rs`), and removes them from the
+//! cache. So the content of a page never changes under a reader, and the cache needs only the page
+//! number as its key.
+//!
+//! A page that is not in the cache is read from the file, which may be damaged. The pager checks
+//! its header, then its structure, and then its checksum if that is known (`sums.rs`). A failed
+//! check is an [`Error::Corrupt`] with the file and the offset.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -117,6 +144,7 @@ impl Pager {
         let mut bytes = vec![0; self.page_size];
         self.read(&mut bytes, offset)?;
         let header = Header::read(&bytes);
+        // Check the header before using its length, or damage could cause a huge allocation.
         let pages = header.check(id, high_water).map_err(|fault| self.corrupt(offset, fault))?;
         if pages > 1 {
             // Avoid `resize`, which would zero bytes that the read overwrites anyway.
@@ -153,6 +181,8 @@ impl Pager {
         let page = Page::parse(bytes, high_water)
             .map_err(|fault| self.corrupt(id.offset(self.page_size), fault))?;
         if let Some(leaves) = &mut *self.leaves.lock() {
+            // `validate` does not read a noted leaf again, so an unknown checksum must be recorded
+            // now. Later damage to its rows could otherwise go unnoticed.
             self.check_or_record(id, page.bytes())?;
             leaves.note(id, page.bytes().len() / self.page_size, page.elements());
             let bytes = page.bytes().len() as u64;
@@ -212,6 +242,8 @@ impl Pager {
     pub(super) fn read_pages(&self, first: PageId, buffer: &mut [u8]) -> Result<(), Error> {
         let pages = buffer.len() / self.page_size;
         let sums = || self.sums.as_ref().map(|sums| sums.get(first, pages)).unwrap_or_default();
+        // A commit may free or reuse some of these pages during the read. A checksum that has
+        // changed meanwhile need not match the bytes read, and would report false damage.
         let before = sums();
         self.read(buffer, first.offset(self.page_size))?;
         let known: Vec<u32> = before
