@@ -334,6 +334,11 @@ impl Store {
         self.shared.membership.write().forget_client_urls(&self.tables.active);
     }
 
+    /// Sets the term of the last applied entry. etcd 3.4 neither writes nor resets that row.
+    pub fn correct_term(&mut self, term: Term) {
+        self.applied.1 = term;
+    }
+
     /// Prepares a state that was just loaded for its first entry.
     fn begin(&mut self) {
         self.marks = Marks::default();

@@ -566,6 +566,12 @@ pub fn open(
     if role != Role::Tool && store.applied().0.get() == at.index() && at.term() == FIRST_TERM.0 {
         store.forget_client_urls();
     }
+    // A snapshot with another term than the leader's log would make its receiver refuse that log.
+    let logged = entries.iter().map(|entry| (entry.index(), entry.term()));
+    let mut logged = [(at.index(), at.term())].into_iter().chain(logged);
+    if let Some((_, term)) = logged.find(|(index, _)| *index == store.applied().0.get()) {
+        store.correct_term(Term(term));
+    }
     if let Some(founders) = founders {
         store.found(&founders, Term(at.term()))?;
     }
