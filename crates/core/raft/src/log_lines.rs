@@ -163,8 +163,17 @@ impl Raft {
             return true;
         }
         progress.loss_reports = progress.loss_reports.saturating_add(1);
-        if progress.loss_reports == LOST_REJECTIONS {
-            let acknowledged = progress.matched;
+        if progress.loss_reports != LOST_REJECTIONS {
+            return true;
+        }
+        let acknowledged = progress.matched;
+        if self.is_only_partner(from) {
+            // Two voters cannot replace one of them. But this member has every committed entry,
+            // and refills the other after an election, which resets the leader's records.
+            let text = format_args!("steps down, because {:x} has lost entries", from.0);
+            self.log_line(true, text);
+            self.become_follower(self.term, MemberId::NONE);
+        } else {
             self.lost = Some(Lost { member: from, acknowledged, last });
         }
         true

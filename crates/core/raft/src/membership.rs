@@ -82,18 +82,24 @@ pub fn is_from_only_partner(request: &Message) -> bool {
 impl Raft {
     /// Adds the claim of [`is_from_only_partner`], in a field that etcd neither sets nor reads.
     pub(crate) fn attach_partner(&self, request: &mut Message) {
+        if matches!(request.r#type(), MessageType::MsgPreVote | MessageType::MsgVote)
+            && self.is_only_partner(MemberId(request.to()))
+        {
+            request.reject_hint = request.to;
+        }
+    }
+
+    /// Whether `other` and this member are the only voters, and no change of members is pending.
+    pub(crate) fn is_only_partner(&self, other: MemberId) -> bool {
         let voters = &self.tracker.configuration().voters;
-        if self.config.durable_changes
-            && matches!(request.r#type(), MessageType::MsgPreVote | MessageType::MsgVote)
+        self.config.durable_changes
             && voters.outgoing.0.is_empty()
             && voters.incoming.0.len() == 2
+            && voters.incoming.0.contains(&other)
             && !self
                 .log
                 .slice(self.log.committed(), self.log.last().index)
                 .any(message::is_conf_change)
-        {
-            request.reject_hint = request.to;
-        }
     }
 
     /// Adds the commit position to a vote message, in fields that etcd neither sets nor reads.
