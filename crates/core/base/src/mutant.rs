@@ -6,6 +6,32 @@
 //!
 //! *Absent.* The tests that must detect each mutant are in `sim::mutants` and `search::worlds`.
 
+/// Plants a deliberate bug as a statement of its own, which a reader of the product can skip.
+///
+/// ```text
+/// mutant!(VoteTwice, return true);                 runs the expression
+/// mutant!(RepairAsksOnce if has_asked, return);    runs it on a condition, which may be a `let`
+/// mutant!(RestartLeases, let is_needed = false);   replaces the value of a variable
+/// ```
+///
+/// A bug that skips a step in the middle of a function, or changes a part of a condition, calls
+/// [`is_on`](crate::mutant::is_on) instead.
+#[macro_export]
+macro_rules! mutant {
+    ($mutant:ident, let $name:ident = $value:expr) => {
+        let is_on = $crate::mutant::is_on($crate::mutant::Mutant::$mutant);
+        let $name = if is_on { $value } else { $name };
+    };
+    ($mutant:ident if let $pattern:pat = $value:expr, $bug:expr) => {
+        $crate::mutant!($mutant, if let $pattern = $value { $bug });
+    };
+    ($mutant:ident $(if $condition:expr)?, $bug:expr) => {
+        if $crate::mutant::is_on($crate::mutant::Mutant::$mutant) $(&& $condition)? {
+            $bug;
+        }
+    };
+}
+
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])* $mutant:ident => $name:literal,)+) => {
         /// A deliberate bug.

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::mutant::{Mutant, is_on};
+use crate::mutant;
 use crate::{LeaseId, MemberId, RequestId};
 
 /// An ID generator. An ID consists of the low 16 bits of the member ID and a 48-bit counter
@@ -24,8 +24,8 @@ const SUFFIX_MASK: u64 = (1 << SUFFIX_BITS) - 1;
 impl RequestIds {
     /// Creates the generator of `member`, which counts up from the number `random`.
     pub fn new(member: MemberId, random: u64) -> Self {
-        let first = if is_on(Mutant::SameFirstRequestId) { 0 } else { random };
-        Self { prefix: member.0 << SUFFIX_BITS, suffix: AtomicU64::new(first) }
+        mutant!(SameFirstRequestId, let random = 0);
+        Self { prefix: member.0 << SUFFIX_BITS, suffix: AtomicU64::new(random) }
     }
 
     /// Returns the next proposal ID.

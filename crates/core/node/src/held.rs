@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{Moment, RequestId};
 use bytes::Bytes;
 use proto::raftpb::{ConfChange, Entry, Message};
@@ -141,9 +141,10 @@ impl Held {
 
     /// Drops an expired proposal. The mutant keeps it, so that it takes effect after its rejection.
     fn forget(&mut self, id: RequestId, proposal: Proposal, now: Moment) {
-        if is_on(Mutant::RefuseAndPropose) {
-            self.push(id, proposal, now + std::time::Duration::from_secs(3_600));
-        }
+        mutant!(
+            RefuseAndPropose,
+            self.push(id, proposal, now + std::time::Duration::from_secs(3_600))
+        );
     }
 
     /// Rejects all queued proposals.

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LeaseId, LogIndex, Moment};
 use bytes::Bytes;
 use prost::Message;
@@ -87,9 +87,7 @@ impl Leases {
             let context = self.round.to_be_bytes();
             self.round += 1;
             raft.read_index(Bytes::copy_from_slice(&context));
-            if is_on(Mutant::RenewWithoutQuorum) {
-                self.confirm(&context, raft.log().committed());
-            }
+            mutant!(RenewWithoutQuorum, self.confirm(&context, raft.log().committed()));
         }
     }
 
@@ -153,8 +151,8 @@ impl Leases {
             self.revocations.extend(log.entry(index).and_then(revoked_by).map(|id| (id, index)));
         }
         self.examined = log.last().index;
+        mutant!(RenewBeforeSync, return false);
         self.revocations.get(&id).is_some_and(|index| *index > applied)
-            && !is_on(Mutant::RenewBeforeSync)
     }
 
     /// Fails the requests that have timed out.

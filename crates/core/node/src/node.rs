@@ -39,7 +39,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId, Moment, RequestIds, Term};
 use proto::membershippb::Attributes;
 use proto::raftpb::{Message, MessageType};
@@ -539,9 +539,7 @@ impl Node {
             let is_electing = !has_leader && status.term > self.leader_term;
             let until = self.now + self.config.heartbeat * ELECTING_TICKS;
             self.electing_until = is_electing.then_some(until);
-            if is_on(Mutant::RepeatUndecided) {
-                self.repeat_lost(status.term);
-            }
+            mutant!(RepeatUndecided, self.repeat_lost(status.term));
             self.pause.leader_changed(&mut self.raft, self.now);
             self.reads.leader_changed();
         }

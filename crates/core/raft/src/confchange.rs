@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId};
 use proto::raftpb::{
     ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2,
@@ -229,9 +229,7 @@ impl<'a> Changer<'a> {
     }
 
     fn remove_voter(&mut self, id: MemberId) {
-        if is_on(Mutant::RemovedKeepsVote) {
-            return;
-        }
+        mutant!(RemovedKeepsVote, return);
         self.configuration.voters.incoming.0.remove(&id);
     }
 

@@ -1,5 +1,6 @@
 //! The interface of the raft core: its status, storage receipts, and the [`Ready`] it produces.
 
+use base::mutant;
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Rng, Term};
 use proto::raftpb::{Entry, HardState, Message, MessageType, Snapshot};
@@ -399,9 +400,7 @@ impl Raft {
     fn waits_for_disk(&self, message: &Message) -> bool {
         let kind = message.r#type();
         let is_answer = kind == MessageType::MsgAppResp && message.to() != self.config.id.0;
-        if is_on(Mutant::AnswerBeforeDisk) && is_answer {
-            return false;
-        }
+        mutant!(AnswerBeforeDisk if is_answer, return false);
         // Vote requests wait too. Otherwise a candidate could win with the others' votes alone,
         // crash before its own vote is on disk, and then win the same term again with a different
         // log, using late votes from the first attempt.
@@ -440,9 +439,7 @@ impl Raft {
 
     /// Whether an entry of this term is committed. Until then a leader's commit index may be stale.
     pub(crate) fn has_committed_in_term(&self) -> bool {
-        if is_on(Mutant::ReadBeforeFirstCommit) {
-            return true;
-        }
+        mutant!(ReadBeforeFirstCommit, return true);
         self.log.term(self.log.committed()) == Some(self.term)
     }
 }
@@ -450,7 +447,7 @@ impl Raft {
 /// Whether a write must be synced before any message about it is sent. A new term, vote, snapshot
 /// or entries need a sync; a new commit index alone does not.
 fn must_sync(ballot_changed: bool, has_snapshot: bool, has_entries: bool) -> bool {
-    let ballot_changed = ballot_changed && !is_on(Mutant::VoteBeforeSync);
-    let has_entries = has_entries && !is_on(Mutant::EntriesWithoutSync);
+    mutant!(VoteBeforeSync, let ballot_changed = false);
+    mutant!(EntriesWithoutSync, let has_entries = false);
     ballot_changed || has_snapshot || has_entries
 }

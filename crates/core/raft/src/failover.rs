@@ -19,8 +19,7 @@
 
 use std::collections::BTreeSet;
 
-use base::MemberId;
-use base::mutant::{Mutant, is_on};
+use base::{MemberId, mutant};
 use proto::raftpb::{Message, MessageType};
 
 use crate::core::{Raft, Role};
@@ -112,7 +111,8 @@ impl Raft {
         suspicion.witnesses.insert(witness);
         let agrees = |id| suspicion.witnesses.contains(&id).then_some(true);
         let has_quorum = self.tracker.configuration().voters.vote(agrees) == VoteResult::Won;
-        if has_quorum || is_on(Mutant::ElectOnSuspicion) {
+        mutant!(ElectOnSuspicion, let has_quorum = true);
+        if has_quorum {
             let term = self.term;
             self.log_info(format_args!("is starting a new election at term {term}"));
             self.run_for_leader(MessageType::MsgVote, false);

@@ -27,7 +27,7 @@
 use std::collections::VecDeque;
 use std::collections::vec_deque::Iter;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, Term};
 use bytes::Bytes;
 use prost::Message as _;
@@ -143,9 +143,8 @@ impl Log {
 
     /// Turns invariant 4 on. The present commit index must be on disk.
     pub(crate) fn hold_changes(&mut self) {
-        if !is_on(Mutant::ApplyChangeBeforeSync) {
-            self.held = Some(HeldChanges { newest: LogIndex(0), synced_commit: self.committed });
-        }
+        mutant!(ApplyChangeBeforeSync, return);
+        self.held = Some(HeldChanges { newest: LogIndex(0), synced_commit: self.committed });
     }
 
     /// The position just before the first entry in memory.
@@ -233,9 +232,7 @@ impl Log {
 
     /// Whether this log matches the leader's up to `before`.
     fn matches_leader(&self, before: Position) -> bool {
-        if is_on(Mutant::AppendWithoutMatch) {
-            return self.term(before.index).is_some();
-        }
+        mutant!(AppendWithoutMatch, return self.term(before.index).is_some());
         self.has(before)
     }
 

@@ -16,7 +16,7 @@
 
 use std::collections::BTreeSet;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId, Term};
 use proto::raftpb::{ConfChange, ConfChangeV2, ConfState, Entry, Message, MessageType};
 
@@ -31,7 +31,8 @@ use crate::message;
 /// last is committed. The entries that found a cluster do not follow that rule. Without a commit
 /// index they are not used, and the member cannot campaign.
 pub fn proven_commit(logged: LogIndex, entries: &[Entry]) -> LogIndex {
-    if logged == LogIndex(0) || is_on(Mutant::TrustTornCommit) {
+    mutant!(TrustTornCommit, return logged);
+    if logged == LogIndex(0) {
         return logged;
     }
     let newest_first = entries.iter().rev().take_while(|entry| message::index(entry) > logged);
@@ -69,7 +70,8 @@ impl ChangeQuorum {
 
     /// Whether the change may be acknowledged.
     pub fn is_reached(&self) -> bool {
-        self.missing.len() <= self.voter_count / 2 || is_on(Mutant::AnswerChangeAtOnce)
+        mutant!(AnswerChangeAtOnce, return true);
+        self.missing.len() <= self.voter_count / 2
     }
 }
 
@@ -104,7 +106,8 @@ impl Raft {
 
     /// Adds the commit position to a vote message, in fields that etcd neither sets nor reads.
     pub(crate) fn attach_commit(&self, message: &mut Message) {
-        if self.config.durable_changes && !is_on(Mutant::VoteWithoutCommit) {
+        mutant!(VoteWithoutCommit, return);
+        if self.config.durable_changes {
             let commit = self.log.committed();
             message.commit = Some(commit.0);
             message.vote = self.log.term(commit).map(|term| term.0);

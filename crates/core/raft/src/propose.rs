@@ -7,8 +7,7 @@
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
-use base::MemberId;
-use base::mutant::{Mutant, is_on};
+use base::{MemberId, mutant};
 use bytes::Bytes;
 use prost::Message as _;
 use proto::raftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
@@ -82,9 +81,7 @@ impl Raft {
     fn forward(&mut self, entries: Vec<Entry>, from: MemberId) {
         let forward = message::to(self.leader, MessageType::MsgProp);
         let forward = Message { from: Some(from.0), entries, ..forward };
-        if is_on(Mutant::ForwardTwice) {
-            self.send(forward.clone());
-        }
+        mutant!(ForwardTwice, self.send(forward.clone()));
         self.send(forward);
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId};
 
 /// The state of an election.
@@ -51,7 +51,8 @@ impl Majority {
     /// The number of voters that make a majority.
     fn majority(&self) -> usize {
         let half = self.0.len() / 2;
-        if is_on(Mutant::ElectWithoutQuorum) { half } else { half + 1 }
+        mutant!(ElectWithoutQuorum, return half);
+        half + 1
     }
 
     /// The result so far, where `vote` gives the vote of each voter.
@@ -78,7 +79,8 @@ impl Majority {
 /// The position, in `count` sorted indexes, of the largest index that a majority has reached.
 fn reached_by_majority(count: usize) -> usize {
     let at = (count - 1) / 2;
-    if is_on(Mutant::CommitWithoutQuorum) { (at + 1).min(count - 1) } else { at }
+    mutant!(CommitWithoutQuorum, return (at + 1).min(count - 1));
+    at
 }
 
 /// Two sets of voters of which both must agree; outside a joint change the second is empty.

@@ -25,7 +25,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use proto::raftpb::{Entry, Message, MessageType};
@@ -77,11 +77,10 @@ impl Reads {
         self.unconfirmed.clear();
         self.confirmed = 0;
         self.asked = 0;
+        mutant!(KeepReadConfirmations, return);
         // The numbering starts again, so old confirmations would count for new reads, even if
         // another leader has been elected since.
-        if !is_on(Mutant::KeepReadConfirmations) {
-            self.acknowledged.clear();
-        }
+        self.acknowledged.clear();
     }
 
     pub(crate) fn has_ready(&self) -> bool {
@@ -141,12 +140,13 @@ impl Raft {
     /// Whether the applied state may serve a read with the `index` and `term` of a [`ReadState`].
     pub fn is_readable(&self, index: LogIndex, term: Term) -> bool {
         let applied = self.log.applied();
-        let has_index = index <= applied || is_on(Mutant::ReadBeforeApplied);
+        let has_index = index <= applied;
+        mutant!(ReadBeforeApplied, let has_index = true);
         // A restarted etcd that is the only voter answers with its old commit index, which may lack
         // acknowledged writes. An entry of its new term comes after all of them.
-        let has_term = self.log.term(applied) >= Some(term)
-            || is_on(Mutant::TrustEarlyReadIndex)
-            || is_on(Mutant::ReadBeforeFirstCommit);
+        let has_term = self.log.term(applied) >= Some(term);
+        mutant!(TrustEarlyReadIndex, let has_term = true);
+        mutant!(ReadBeforeFirstCommit, let has_term = true);
         has_index && has_term
     }
 
@@ -195,9 +195,7 @@ impl Raft {
 
     /// Whether the leader may answer reads without confirming its leadership with a quorum.
     fn can_read_without_quorum(&self) -> bool {
-        if is_on(Mutant::SkipReadRound) {
-            return true;
-        }
+        mutant!(SkipReadRound, return true);
         self.is_sole_voter() || self.config.read_mode == ReadMode::Lease
     }
 
@@ -206,9 +204,7 @@ impl Raft {
     /// later. If it accepts the answer, neither of the two had voted in a later term when the read
     /// began, so no later leader existed.
     fn is_quorum_with(&self, from: MemberId) -> bool {
-        if is_on(Mutant::ReadWithAnyMember) && from != MemberId::NONE {
-            return true;
-        }
+        mutant!(ReadWithAnyMember if from != MemberId::NONE, return true);
         let voters = &self.tracker.configuration().voters;
         let agrees = |id| Some(id == self.config.id || id == from);
         self.config.gather && voters.vote(agrees) == VoteResult::Won

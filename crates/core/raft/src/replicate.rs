@@ -8,7 +8,7 @@
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use prost::Message as _;
@@ -285,7 +285,8 @@ impl Raft {
 /// The commit index that is safe to send to a member. It is capped at the matched index, because
 /// the member's later entries may differ from the leader's.
 fn safe_commit(progress: &Progress, committed: LogIndex) -> LogIndex {
-    if is_on(Mutant::HeartbeatCommitsAll) { committed } else { progress.matched.min(committed) }
+    mutant!(HeartbeatCommitsAll, return committed);
+    progress.matched.min(committed)
 }
 
 fn build_snapshot(at: Position, conf_state: ConfState, data: Option<Bytes>) -> Snapshot {

@@ -4,7 +4,7 @@
 //! *Contract.* `raft.go`, `rawnode.go` of go.etcd.io/raft v3.7.0. Where that library panics on an
 //! inconsistent message, this crate rejects the message.
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use proto::raftpb::{Entry, Message, MessageType};
@@ -248,9 +248,7 @@ impl Raft {
 
     /// Whether this member is still free to vote for the sender in the requested term.
     fn can_vote_for(&self, message: &Message, is_pre_vote: bool) -> bool {
-        if is_on(Mutant::VoteTwice) {
-            return true;
-        }
+        mutant!(VoteTwice, return true);
         // If a member voted for two candidates in one term, both could reach a quorum.
         self.vote.0 == message.from()
             || (self.vote == MemberId::NONE && self.leader == MemberId::NONE)
@@ -259,9 +257,7 @@ impl Raft {
 
     /// Whether the candidate's log is at least as up to date as this member's.
     fn is_candidate_up_to_date(&self, message: &Message) -> bool {
-        if is_on(Mutant::VoteForOlderLog) {
-            return true;
-        }
+        mutant!(VoteForOlderLog, return true);
         let theirs = Position { index: LogIndex(message.index()), term: Term(message.log_term()) };
         theirs.is_up_to_date_with(self.log.last())
     }

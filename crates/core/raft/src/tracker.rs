@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId};
 use proto::raftpb::ConfState;
 
@@ -191,9 +191,8 @@ impl Tracker {
     }
 
     pub(crate) fn forget_votes(&mut self) {
-        if !is_on(Mutant::CountOldVotes) {
-            self.votes.clear();
-        }
+        mutant!(CountOldVotes, return);
+        self.votes.clear();
     }
 
     /// How many voters have voted yes, and how many no.

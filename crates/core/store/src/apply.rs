@@ -20,6 +20,7 @@
 use std::convert::identity;
 use std::sync::Arc;
 
+use base::mutant;
 use base::mutant::{Mutant, is_on};
 use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Term};
 use bytes::Bytes;
@@ -562,9 +563,7 @@ impl Store {
     }
 
     fn delete_lease(&self, id: LeaseId) {
-        if is_on(Mutant::RevokeLeavesRow) {
-            return;
-        }
+        mutant!(RevokeLeavesRow, return);
         self.table().delete(schema::LEASE, schema::lease(id));
     }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LeaseId, LogIndex, Moment, Revision, Term};
 use bytes::Bytes;
 use proto::leasepb;
@@ -138,9 +138,7 @@ impl Loaded {
     /// Adds the loaded leases and their attached keys to an empty lessor.
     pub(crate) fn fill(&self, lessor: &Lessor, now: Moment) {
         lessor.restore(self.leases.clone(), now);
-        if is_on(Mutant::StartForgetsKeysOfLeases) {
-            return;
-        }
+        mutant!(StartForgetsKeysOfLeases, return);
         for (key, lease) in &self.leased {
             lessor.attach(*lease, Bytes::copy_from_slice(key));
         }

@@ -12,9 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
-use base::MemberId;
 use base::go::json_string;
-use base::mutant::{Mutant, is_on};
+use base::{MemberId, mutant};
 use bytes::Bytes;
 pub use proto::Member;
 use proto::or_default;
@@ -336,7 +335,8 @@ impl Membership {
         if self.has_url_of(&context.member.peer_urls, None) {
             return Err(ConfChangeError::PeerUrlExists);
         }
-        let carried = context.learners_max.filter(|_| !is_on(Mutant::OwnLearnerLimit));
+        let carried = context.learners_max;
+        mutant!(OwnLearnerLimit, let carried = None);
         let learners_max = if self.has_old_etcd() { 1 } else { carried.unwrap_or(learners_max) };
         let learners = self.members.values().filter(|member| member.is_learner).count();
         if learner && context.member.is_learner && learners + 1 > learners_max {

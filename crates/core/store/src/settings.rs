@@ -6,7 +6,7 @@
 //!
 //! *Contract.* None; see decision 087. etcd ignores what is added here.
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
 use proto::raftpb::{ConfChange, ConfChangeType};
 
@@ -56,7 +56,8 @@ impl Store {
         request: &InternalRaftRequest,
         grant: LeaseGrantRequest,
     ) -> LeaseGrantRequest {
-        let is_final = request.id != 0 && request.header.is_some() && !is_on(Mutant::OwnMinimumTtl);
+        let is_final = request.id != 0 && request.header.is_some();
+        mutant!(OwnMinimumTtl, let is_final = false);
         let minimum = if is_final { 1 } else { self.options.min_lease_ttl };
         LeaseGrantRequest { ttl: grant.ttl.max(minimum), ..grant }
     }

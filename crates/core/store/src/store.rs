@@ -19,7 +19,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LogIndex, MemberId, Moment, Revision, Term};
 use bytes::Bytes;
 use storage::bolt;
@@ -249,9 +249,7 @@ impl Store {
             last_slice: <_>::default(),
         };
         store.begin();
-        if is_on(Mutant::ApplyTwice) {
-            store.applied.0.0 = store.applied.0.0.saturating_sub(1);
-        }
+        mutant!(ApplyTwice, store.applied.0.0 = store.applied.0.0.saturating_sub(1));
         Ok(store)
     }
 
@@ -399,7 +397,8 @@ impl Store {
 
     /// The index that the next commit records as its consistent index.
     fn covered(&self) -> LogIndex {
-        if is_on(Mutant::IndexLagsBehind) { self.frozen } else { self.applied.0 }
+        mutant!(IndexLagsBehind, return self.frozen);
+        self.applied.0
     }
 
     /// Switches to `view` after a commit and drops the frozen table, which `view` contains. If no
@@ -407,11 +406,11 @@ impl Store {
     pub fn committed(&mut self, view: bolt::View) {
         let swept = self.tables.frozen.as_ref().and_then(|table| *table.exempt_bytes.lock());
         let exempt_bytes = swept.unwrap_or(self.tables.exempt_bytes);
-        if is_on(Mutant::CommitInTwoSteps) {
+        mutant!(CommitInTwoSteps, {
             let (active, database) =
                 (Arc::clone(&self.tables.active), self.tables.database.clone());
             self.replace_tables(Tables { active, frozen: None, database, exempt_bytes });
-        }
+        });
         let active = Arc::clone(&self.tables.active);
         // Drop the frozen table and switch the database in one view. A reader between two such
         // steps would find the committed rows in neither.
@@ -456,9 +455,7 @@ impl Store {
     pub(crate) fn begin_compaction(&mut self, at: Revision) {
         // Events may need the index to find previous values, which this compaction removes.
         self.shared.hub.publish_backlog();
-        if is_on(Mutant::MarkBeforeView) {
-            self.core.index.write().set_compacted(at);
-        }
+        mutant!(MarkBeforeView, self.core.index.write().set_compacted(at));
         self.compacted = at;
         // Record the compaction before it removes any row. Otherwise, after a crash, old revisions
         // would be served from an incomplete history.
@@ -484,9 +481,7 @@ impl Store {
 
     /// Records the compaction in the database, so that it is resumed after a restart.
     fn store_compaction(&self, at: Revision) {
-        if is_on(Mutant::ForgetCompaction) {
-            return;
-        }
+        mutant!(ForgetCompaction, return);
         let key = schema::name(schema::SCHEDULED_COMPACT);
         self.tables.active.put(schema::META, key, schema::compaction(at));
     }

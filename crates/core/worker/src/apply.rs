@@ -19,7 +19,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Term};
 use node::confirmation::Confirmation;
 use node::{ApplyEffect, ApplyReceipt, Finder, Input, Pending};
@@ -461,9 +461,7 @@ pub(crate) fn document(shared: &Shared, index: LogIndex) -> Document {
 
 pub(crate) fn conf_state(shared: &Shared) -> ConfState {
     let mut row = shared.conf_state();
-    if is_on(Mutant::SnapshotWithoutLearners) {
-        row.learners.clear();
-    }
+    mutant!(SnapshotWithoutLearners, row.learners.clear());
     ConfState {
         voters: row.voters,
         learners: row.learners,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{Clock, LogIndex};
 use node::{Input, LogEffect, LogReceipt};
 use proto::{raftpb, walpb};
@@ -158,9 +158,7 @@ impl LogWorker {
     }
 
     fn sync(&mut self, logged: &mut Logged) -> Result<(), Fatal> {
-        if is_on(Mutant::ReportBeforeSync) {
-            return Ok(());
-        }
+        mutant!(ReportBeforeSync, return Ok(()));
         let begun = self.clock.now();
         self.wal.sync()?;
         logged.syncs.push(self.clock.now() - begun);

@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{Moment, Revision};
 use store::SliceWork;
 
@@ -121,7 +121,8 @@ impl Sweep {
 
     /// Whether the compaction must no longer yield to writes.
     pub(crate) fn is_behind(&self, bounds: SweepBounds) -> bool {
-        self.debt > bounds.debt && !is_on(Mutant::StarveCompaction)
+        mutant!(StarveCompaction, return false);
+        self.debt > bounds.debt
     }
 
     /// Returns true once in every [`PROGRESS_INTERVAL`].
@@ -140,7 +141,8 @@ impl Sweep {
         pending: usize,
         bounds: SweepBounds,
     ) -> bool {
-        let is_late = now >= self.scheduled() && !is_on(Mutant::StarveCompaction);
+        let is_late = now >= self.scheduled();
+        mutant!(StarveCompaction, let is_late = false);
         let pending_max = match is_late {
             true => {
                 self.flags.batch.min(BATCH_PENDING_MAX).max(bounds.pending * LATE_PENDING_FACTOR)

@@ -40,7 +40,8 @@ pub(crate) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::mutant::{self, Mutant};
+use base::mutant;
+use base::mutant::{Mutant, is_on};
 use base::{ClusterId, MemberId, Rng};
 use store::Member;
 
@@ -239,7 +240,7 @@ impl Joiner {
         Ok(match decide(&self.record, &self.settings, survey)? {
             Decision::Agree(founders)
                 if (previous.as_ref() != Some(&founders) || !survey.is_agreed(&founders))
-                    && !mutant::is_on(Mutant::FoundAfterOneRound) =>
+                    && !is_on(Mutant::FoundAfterOneRound) =>
             {
                 let seen = self.all_empty.insert(founders).cluster;
                 // The pause also lets unlisted members of an existing cluster reach this one.
@@ -278,13 +279,12 @@ impl Joiner {
                 return Step::Pause(pause, Some(Waiting::Conflict { id, name, urls }));
             }
         }
-        if let Request::Remove(id) = request
-            && mutant::is_on(Mutant::JoinAdoptsEntry)
-        {
+        mutant!(JoinAdoptsEntry if let Request::Remove(id) = request, {
             return Step::Join(id, membership);
-        }
+        });
         let change = Step::Send(self.sent.0.clone(), request);
-        if self.is_nonce_replaced || mutant::is_on(Mutant::FoundAfterRemove) {
+        mutant!(FoundAfterRemove, return change);
+        if self.is_nonce_replaced {
             return change;
         }
         // The list has shown that the cluster has a quorum without this member, so giving up a

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 
 use super::Priority;
 use super::health::Candidate;
@@ -70,9 +70,9 @@ pub(super) fn successor(candidates: impl IntoIterator<Item = Candidate>) -> Opti
 /// Latency is not among them: the traffic of leading fills the queues of whichever member leads.
 pub(super) fn advantages(own: &Candidate, other: &Candidate) -> impl Iterator<Item = Cause> {
     let is_comparable = own.has_reported && other.has_reported && other.reach.1 >= own.reach.0;
-    let is_yielding = is_on(Mutant::YieldToLatency)
-        && own.latency > other.latency.map(|latency| latency + LATENCY_STEP.max(latency));
-    let reaches_more = other.reach.0 > own.reach.1 || is_yielding;
+    let reaches_more = other.reach.0 > own.reach.1;
+    mutant!(YieldToLatency, let reaches_more = reaches_more
+        || own.latency > other.latency.map(|latency| latency + LATENCY_STEP.max(latency)));
     let causes = [
         reaches_more.then_some(Cause::Reach(own.reach.1, other.reach.0)),
         (other.priority > own.priority).then_some(Cause::Priority(own.priority, other.priority)),

@@ -11,7 +11,7 @@
 //!
 //! *Contract.* None; see decision 074.
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{MemberId, Moment, RequestId, Term};
 use proto::raftpb::{Message, MessageType};
 use raft::Role;
@@ -64,9 +64,7 @@ impl Node {
             entries: vec![proposal.entry()],
             ..Message::default()
         };
-        if is_on(Mutant::ForwardTwice) {
-            self.effects.send.push(message.clone());
-        }
+        mutant!(ForwardTwice, self.effects.send.push(message.clone()));
         self.effects.send.push(message);
         self.proposals.in_flight.insert(id, proposal.clone(), status.term, until);
         true
@@ -78,7 +76,8 @@ impl Node {
         // The sender repeats the proposal if the named term ends without it. If a later leader
         // appended it too, it could be applied twice.
         let is_in_term = status.role == Role::Leader && message.term() == status.term.0;
-        if is_in_term || is_on(Mutant::BoundToAnyTerm) {
+        mutant!(BoundToAnyTerm, let is_in_term = true);
+        if is_in_term {
             let r#type = Some(MessageType::MsgProp.into());
             // Raft drops it during a transfer. Its sender repeats it under the next leader.
             let _dropped = self.raft.step(Message { r#type, term: None, ..message });

@@ -1,8 +1,7 @@
 //! Turns raft's output into effects: messages to send, entries to log and to apply, and database
 //! commits. Each effect is produced only when the steps that it depends on are done.
 
-use base::LogIndex;
-use base::mutant::{Mutant, is_on};
+use base::{LogIndex, mutant};
 use proto::raftpb::{Message, MessageType};
 use raft::Role;
 
@@ -112,7 +111,8 @@ impl Node {
     }
 
     pub(super) fn commits_alone(&self) -> bool {
-        let leads = self.raft.status().role == Role::Leader || is_on(Mutant::StopAwaitsElection);
+        let leads = self.raft.status().role == Role::Leader;
+        mutant!(StopAwaitsElection, let leads = true);
         leads && self.raft.is_sole_voter()
     }
 

@@ -2,8 +2,7 @@
 //!
 //! *Invariant.* Receipts come in the order of their effects.
 
-use base::LogIndex;
-use base::mutant::{Mutant, is_on};
+use base::{LogIndex, mutant};
 use proto::raftpb::{ConfChange, ConfChangeType, Entry, Message, MessageType};
 
 use super::Node;
@@ -68,8 +67,8 @@ impl Node {
         let count = log.last().index.0 - log.applied().max(log.base().index).0;
         let bytes = self.unapplied.0 as u64 + count * size_of::<Entry>() as u64;
         let can_apply = log.applied() < log.committed() && !self.is_damaged();
+        mutant!(AcknowledgeUnapplied, return false);
         message.r#type() == MessageType::MsgAppResp
-            && !is_on(Mutant::AcknowledgeUnapplied)
             && can_apply
             && bytes > self.config.bounds.unapplied_bytes as u64
     }
@@ -130,9 +129,7 @@ impl Node {
     /// configuration supersedes the entry's. A snapshot that arrived in this very turn is not in
     /// `restored` yet, but is already the base of raft's log.
     fn is_before_snapshot(&self, index: LogIndex) -> bool {
-        if is_on(Mutant::ChangeAfterSnapshot) {
-            return index <= self.snapshots.restored;
-        }
+        mutant!(ChangeAfterSnapshot, return index <= self.snapshots.restored);
         index <= self.snapshots.restored.max(self.raft.log().base().index)
     }
 

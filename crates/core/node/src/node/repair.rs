@@ -26,6 +26,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use base::mutant;
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId};
 use bytes::Bytes;
@@ -104,9 +105,7 @@ impl Node {
             return;
         }
         repair.is_arriving = false;
-        if is_on(Mutant::DiscardWantedCopy) && is_wanted {
-            self.effects.log.push(LogEffect::Discard(index));
-        }
+        mutant!(DiscardWantedCopy if is_wanted, self.effects.log.push(LogEffect::Discard(index)));
     }
 
     /// Handles a damaged member's request: sends it this member's database after the next commit.
@@ -181,9 +180,7 @@ impl Node {
             return;
         }
         let own = self.config.member;
-        if is_on(Mutant::RepairAsksOnce) && repair.asked != own {
-            return;
-        }
+        mutant!(RepairAsksOnce if repair.asked != own, return);
         let leader = self.raft.status().leader;
         let known = self.raft.tracker().members().map(|(id, _)| id);
         let others: BTreeSet<MemberId> =

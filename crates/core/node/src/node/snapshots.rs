@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 
+use base::mutant;
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Term};
 use proto::raftpb::{Entry, Message};
@@ -113,10 +114,8 @@ impl Node {
 
     /// The index after which lagging members need the entries.
     fn needed_floor(&self) -> Option<LogIndex> {
-        self.snapshots
-            .recipients
-            .floor(&self.raft)
-            .filter(|_| self.leads() && !is_on(Mutant::SnapshotLoop))
+        mutant!(SnapshotLoop, return None);
+        self.snapshots.recipients.floor(&self.raft).filter(|_| self.leads())
     }
 
     /// The index below which a snapshot is the faster way for a silent member to catch up.
@@ -141,9 +140,7 @@ impl Node {
         let bytes_max = self.config.bounds.retained_wal_bytes + 2 * self.state.database_bytes();
         let floor = self.needed_floor().into_iter().chain(self.silent_floor()).min();
         let mut retained = floor.map(|floor| (floor, bytes_max));
-        if is_on(Mutant::RetainWalForever) && self.leads() {
-            retained = Some((LogIndex(0), bytes_max));
-        }
+        mutant!(RetainWalForever if self.leads(), retained = Some((LogIndex(0), bytes_max)));
         self.effects.log.push(LogEffect::Purge(self.commits.snapshot(), retained));
     }
 
@@ -192,11 +189,10 @@ impl Node {
         let to = MemberId(message.to());
         let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
         if self.is_stopping() || !self.snapshots.recipients.begin(to, index, self.now) {
+            mutant!(ForgetDeferredSnapshot, return);
             // Raft pauses its appends to the member until the transfer ends. Without this report,
             // the member would not catch up.
-            if !is_on(Mutant::ForgetDeferredSnapshot) {
-                self.raft.report_snapshot(to, false);
-            }
+            self.raft.report_snapshot(to, false);
             return;
         }
         self.commits.want_snapshot(message);

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use base::MemberId;
-use base::mutant::{Mutant, is_on};
+use base::{MemberId, mutant};
 use raft::{Raft, Role};
 
 use super::Node;
@@ -41,7 +40,8 @@ impl Node {
 
     /// Whether all writes that removed members could have acknowledged are applied here.
     pub(super) fn is_caught_up(&self) -> bool {
-        self.raft.log().applied() >= self.changed_at || is_on(Mutant::AloneBeforeApplied)
+        mutant!(AloneBeforeApplied, return true);
+        self.raft.log().applied() >= self.changed_at
     }
 
     /// Whether this member leads and has applied an entry of its own term.

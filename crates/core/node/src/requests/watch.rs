@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::key::KeyRange;
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{Revision, Rng, WatchId};
 use bytes::Bytes;
 use proto::Rejected;
@@ -288,7 +288,7 @@ impl WatchStream {
     /// Subscribes a watcher from revision `from`. Returns false if the hub has passed it.
     fn subscribe(&mut self, id: WatchId, from: Revision) -> bool {
         let Some(watcher) = self.watchers.get_mut(&id) else { return false };
-        let from = if is_on(Mutant::WatchSubscribesLate) { from.next() } else { from };
+        mutant!(WatchSubscribesLate, let from = from.next());
         let subscribed = self.shared.hub().subscribe(&self.queue, id, &watcher.watched, from);
         watcher.subscription = subscribed.ok();
         subscribed.is_ok()

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use base::ClusterId;
-use base::mutant::{self, Mutant};
+use base::mutant::{Mutant, is_on};
+use base::{ClusterId, mutant};
 
 use super::{Content, Founders, Membership, Nonce, Record, Settings, Status, Survey, Waiting};
 
@@ -62,7 +62,7 @@ impl Survey {
     fn founders_with(&self, settings: &Settings, own: Nonce, record: &Record) -> Option<&Founders> {
         let founders = self.founders().find(|it| {
             it.fingerprint == settings.fingerprint()
-                && (it.nonces.contains(&own) || mutant::is_on(Mutant::JoinKeepsOldId))
+                && (it.nonces.contains(&own) || is_on(Mutant::JoinKeepsOldId))
         })?;
         let id = settings.founder_id(founders, record);
         let mut members = self.memberships().flat_map(|(_, it)| &it.members).peekable();
@@ -100,7 +100,8 @@ impl Survey {
             // One of its members merely has an address that a listed member used to have.
             return Err(Waiting::ForeignCluster(url.clone(), cluster));
         }
-        if self.has_token(settings, found) || mutant::is_on(Mutant::JoinAnyToken) {
+        mutant!(JoinAnyToken, return Ok(()));
+        if self.has_token(settings, found) {
             return Ok(());
         }
         if self.tokens(cluster).next().is_some() {
@@ -175,7 +176,7 @@ impl Survey {
                     .extend(urls.iter().map(|url| format!("{name} at {}", self.failure(url)))),
             }
         }
-        if !unreachable.is_empty() && !mutant::is_on(Mutant::FoundWithoutAll) {
+        if !unreachable.is_empty() && !is_on(Mutant::FoundWithoutAll) {
             return Err(match content {
                 Some(_) => Waiting::NotStaged(unreachable),
                 None => Waiting::Unreachable(unreachable),
@@ -186,8 +187,8 @@ impl Survey {
         }
         // An earlier release reports no token, and takes the fingerprint as the cluster ID.
         let is_unique =
-            self.statuses().all(|(_, it)| matches!(it, Status::Empty { token: Some(_), .. }))
-                && !mutant::is_on(Mutant::FoundWithSameId);
+            self.statuses().all(|(_, it)| matches!(it, Status::Empty { token: Some(_), .. }));
+        mutant!(FoundWithSameId, let is_unique = false);
         let cluster = is_unique.then(|| nonces.iter().fold(own.0, |id, nonce| id ^ nonce.0));
         Ok(Founders { fingerprint: own, nonces, cluster, raised })
     }

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use base::mutant::{self, Mutant};
+use base::mutant;
 use base::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 use store::{Member, Shared};
@@ -79,7 +79,8 @@ impl History {
             (Some(_), None) => !self.is_required && !other.is_empty_founder(),
             (None, Some(_)) => !other.is_required && !self.is_empty_founder(),
         };
-        if !has_same_origin && !mutant::is_on(Mutant::OriginIgnored) {
+        mutant!(OriginIgnored, let has_same_origin = true);
+        if !has_same_origin {
             return Err(Difference::Origin);
         }
         let foundings = self.founding.as_ref().zip(other.founding.as_ref());
@@ -92,8 +93,8 @@ impl History {
     /// Whether a directory without an origin was just founded. Its first entries look like those of
     /// a restore, so a restored leader would append to them instead of sending its data.
     fn is_empty_founder(&self) -> bool {
+        mutant!(EmptyFounderAdmitted, return false);
         self.founding.as_ref().is_some_and(|it| it.is_blank)
-            && !mutant::is_on(Mutant::EmptyFounderAdmitted)
     }
 
     /// Like [`Self::compare`], with an error for the log of a member that refuses a connection.
@@ -110,6 +111,7 @@ impl History {
     /// Whether a member that has reached a quorum of its `members` must stop, because the leader of
     /// a second quorum with its cluster ID has called, and knows its ID from another directory.
     pub fn is_superseded_by(&self, caller: &Self, members: &[Member]) -> bool {
+        mutant!(SupersededServes, return false);
         let foundings = self.founding.as_ref().zip(caller.founding.as_ref());
         foundings.is_some_and(|(own, other)| {
             other.started.contains(&own.member)
@@ -119,7 +121,6 @@ impl History {
                 && other.evicted.is_superset(&own.evicted)
         }) && caller.is_leader
             && self.compare(caller).is_err_and(|it| it != Difference::Cluster)
-            && !mutant::is_on(Mutant::SupersededServes)
     }
 
     /// Says what this side holds, as the predicate of a sentence.

@@ -3,8 +3,7 @@
 //! *Absent.* Waiting for a member that has never answered. As in etcd, it does not prevent a
 //! founding. [`super::stamps`] keeps the new cluster apart from the one that it may belong to.
 
-use base::ClusterId;
-use base::mutant::{self, Mutant};
+use base::{ClusterId, mutant};
 use store::Member;
 
 use super::{Membership, Refusal, Settings, Status, Survey, Waiting};
@@ -32,7 +31,8 @@ pub(crate) fn obstacle(settings: &Settings, survey: &Survey, url: &String) -> Op
         true => origin.is_some() || !found.lists(settings.listed_id()),
         false => is_meant(settings, survey, found),
     };
-    if !has_data || !is_second || mutant::is_on(Mutant::FoundBesideCluster) {
+    mutant!(FoundBesideCluster, return None);
+    if !has_data || !is_second {
         return None;
     }
     let restored = origin.map(|it| format!(", which began with a restore of {it}"));

@@ -8,8 +8,7 @@
 //! *Invariants.* The nonce is erased before the member first takes part in raft. A member that
 //! later loses only its WAL therefore cannot be mistaken for the founder that it once was.
 
-use base::ClusterId;
-use base::mutant::{self, Mutant};
+use base::{ClusterId, mutant};
 use serde::{Deserialize, Serialize};
 use store::identity::member_id;
 
@@ -105,8 +104,8 @@ impl Record {
     /// Fails after a removal, unless a new token or a restore shows that another cluster is wanted.
     pub(crate) fn check_not_removed(&self, settings: &Settings) -> Result<(), Waiting> {
         let applies = |it: &Removal| it.token == settings.token_hash() && self.restore.is_none();
-        let removal = self.removal.clone().filter(|_| !mutant::is_on(Mutant::RemovalForgotten));
-        removal.filter(applies).map_or(Ok(()), |it| Err(Waiting::Removed(it)))
+        mutant!(RemovalForgotten, return Ok(()));
+        self.removal.clone().filter(applies).map_or(Ok(()), |it| Err(Waiting::Removed(it)))
     }
 
     pub(super) fn content(&self) -> Option<Content> {

@@ -20,7 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::mutant::{self, Mutant};
+use base::mutant;
 use base::{MemberId, Term};
 use proto::raftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
@@ -88,7 +88,8 @@ impl Founding {
             |(id, stamp): &(&u64, &Stamp)| other.stamps.get(id).is_some_and(|it| it != *stamp);
         let founder = self.stamps.iter().find(differs).map(|(id, _)| *id);
         let unstamped = || self.unstamped_in(other).or_else(|| other.unstamped_in(self));
-        founder.or_else(unstamped).filter(|_| !mutant::is_on(Mutant::StampsIgnored)).map(MemberId)
+        mutant!(StampsIgnored, return None);
+        founder.or_else(unstamped).map(MemberId)
     }
 
     /// Finds a founder with a stamp here that has started without one in `old`, which etcd or an
@@ -202,11 +203,11 @@ impl Stamps {
     pub fn lose_witnesses(&mut self, has_gone: impl Fn(MemberId) -> bool) {
         let had_witnesses = !self.witnesses.is_empty();
         self.witnesses.retain(|id| !has_gone(MemberId(*id)));
+        mutant!(WitnessNeverLeaves, return);
         if let Some(own) = self.unshown
             && had_witnesses
             && self.witnesses.is_empty()
             && !self.has_entries
-            && !mutant::is_on(Mutant::WitnessNeverLeaves)
         {
             *self = Self::begin(self.member, &StampRecord::default(), own, false);
         }
@@ -243,9 +244,8 @@ impl Stamps {
         if self.record.is_successor {
             self.unshown.take_if(|_| self.has_entries);
             let is_vote = matches!(kind, MsgPreVoteResp | MsgVoteResp);
-            return !is_election
-                || (is_vote && self.candidate == Some(to))
-                || mutant::is_on(Mutant::SuccessorVotes);
+            mutant!(SuccessorVotes, return true);
+            return !is_election || (is_vote && self.candidate == Some(to));
         }
         self.unshown.take_if(|_| !is_poll);
         true

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::mutant::{self, Mutant};
+use base::mutant;
 use base::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 use store::Member;
@@ -82,7 +82,8 @@ impl Survey {
     pub(crate) fn is_agreed(&self, founders: &Founders) -> bool {
         let id = founders.cluster;
         let agrees = |it: &Status| matches!(it, Status::Empty { seen, .. } if *seen == id);
-        self.statuses().all(|(_, it)| agrees(it)) || mutant::is_on(Mutant::FoundBeforeAgreement)
+        mutant!(FoundBeforeAgreement, return true);
+        self.statuses().all(|(_, it)| agrees(it))
     }
 
     /// Whether at least half of the voters have answered that their data is gone. A voter that does

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::mutant;
 use base::mutant::{Mutant, is_on};
 use bytes::Bytes;
 
@@ -506,7 +507,8 @@ impl Database {
             adjacent.push(bytes);
         }
         self.write_at(&adjacent, start)?;
-        if pages.is_empty() || is_on(Mutant::MetaBeforePages) {
+        mutant!(MetaBeforePages, return Ok(()));
+        if pages.is_empty() {
             return Ok(());
         }
         // Without this sync, a power loss could keep the meta page and lose a page that it needs.

@@ -44,8 +44,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::LogIndex;
-use base::mutant::{Mutant, is_on};
+use base::{LogIndex, mutant};
 use bytes::Bytes;
 use proto::{raftpb, walpb};
 
@@ -349,9 +348,7 @@ impl Wal {
 
     fn append_state(&mut self, mut state: raftpb::HardState) {
         self.state = state;
-        if is_on(Mutant::ForgetVote) {
-            state.vote = Some(0);
-        }
+        mutant!(ForgetVote, state.vote = Some(0));
         self.encoder.message(Kind::State, &state);
     }
 
@@ -403,11 +400,7 @@ impl Wal {
     /// The position of the oldest segment needed from `index` on: the last that starts before it.
     fn segment_of(&self, index: LogIndex) -> usize {
         let beyond = self.segments.iter().position(|segment| segment.name.first >= index);
-        if is_on(Mutant::ReleaseTooMuch)
-            && let Some(beyond) = beyond
-        {
-            return beyond;
-        }
+        mutant!(ReleaseTooMuch if let Some(beyond) = beyond, return beyond);
         beyond.unwrap_or(self.segments.len()).saturating_sub(1)
     }
 

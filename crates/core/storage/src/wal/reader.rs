@@ -17,7 +17,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 
 use super::record::{
     self, HEADER_BYTES_MAX, HEADER_READ_MAX, Head, Kind, LENGTH_BYTES, Malformed, Record,
@@ -189,11 +189,7 @@ impl Reader {
         broken: Option<&'static str>,
         crc: u32,
     ) -> io::Result<Ending> {
-        if is_on(Mutant::CutOffDamage)
-            && let Some(what) = broken
-        {
-            return Ok(Ending::Torn(what));
-        }
+        mutant!(CutOffDamage if let Some(what) = broken, return Ok(Ending::Torn(what)));
         let offset = self.position;
         // Test this first. A flipped bit can make a length exceed the file, which would pass for a
         // torn end below, and cut off acknowledged entries.
@@ -361,9 +357,7 @@ impl Reader {
 /// Parses the record in `bytes` and checks that it continues the checksum chain at `crc`.
 fn checked(bytes: &[u8], crc: Option<u32>) -> Result<Record<'_>, &'static str> {
     let record = record::parse(bytes)?;
-    if is_on(Mutant::SkipChecksum) {
-        return Ok(record);
-    }
+    mutant!(SkipChecksum, return Ok(record));
     match crc {
         None if record.kind != Kind::Crc => Err("a log does not begin with a checksum"),
         Some(before) if record.chained(before) != record.crc => {

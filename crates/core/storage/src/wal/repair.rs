@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 
 use super::error::{Context, Error};
 use super::segment::Segment;
@@ -78,9 +78,7 @@ pub(super) fn reserve_rest(segment: &Segment, segment_bytes: u64) -> Result<(), 
 /// the kernel may mark unwritten pages as clean and still serve them to the next process. No sync
 /// would persist those pages unless they are written again.
 pub(super) fn write_again(segment: &Segment, end: u64) -> Result<(), Error> {
-    if is_on(Mutant::TrustCacheOfLog) {
-        return Ok(());
-    }
+    mutant!(TrustCacheOfLog, return Ok(()));
     let mut buffer = vec![0; end.min(CHUNK_BYTES) as usize];
     let mut at = 0;
     while at < end {

@@ -32,8 +32,8 @@ use std::num::Wrapping;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use base::LeaseId;
 use base::mutant::{Mutant, is_on};
+use base::{LeaseId, mutant};
 use bytes::Bytes;
 use proto::authpb::{self, Permission};
 
@@ -144,7 +144,8 @@ impl Auth {
         }
         let is_enabled = enabled.as_ref().is_some_and(|row| row[..] == [1]);
         // As in etcd, the first `AuthEnable` creates the row, and nothing deletes it.
-        let was_ever_enabled = enabled.is_some() && !is_on(Mutant::RestartForgetsDisable);
+        let was_ever_enabled = enabled.is_some();
+        mutant!(RestartForgetsDisable, let was_ever_enabled = false);
         let mut auth = Self {
             is_enabled,
             was_ever_enabled,
@@ -156,7 +157,8 @@ impl Auth {
             changes: 0,
             all_changed_at: 0,
         };
-        let since = Since::at(if is_on(Mutant::RestartRevivesTokens) { 0 } else { revision });
+        let since = Since::at(revision);
+        mutant!(RestartRevivesTokens, let since = Since::at(0));
         users.into_iter().for_each(|(name, row)| auth.insert_user(name, row, since));
         Ok(auth)
     }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{ClusterId, Moment};
 use bytes::{Buf as _, BufMut as _};
 
@@ -46,8 +46,8 @@ impl TokenTable {
     pub fn of(store: &Shared, cluster: ClusterId, wanted: &[TokenDigest], now: Moment) -> Self {
         let (revision, mut rows) = store.auth().read(|auth| {
             let is_valid = |user: &str, at: u64| {
+                mutant!(TableListsRevoked, return true);
                 auth.since(user).is_some_and(|since| since.password <= at)
-                    || is_on(Mutant::TableListsRevoked)
             };
             (auth.revision(), store.tokens().list(wanted, now, is_valid))
         });
@@ -64,7 +64,8 @@ impl TokenTable {
     pub fn merge_into(&self, store: &Shared, cluster: ClusterId, at: Moment) {
         for rows in self.rows.chunks(MERGE_ROWS).filter(|_| self.cluster == cluster) {
             store.auth().read(|auth| {
-                let is_current = self.revision == auth.revision() || is_on(Mutant::MergeOldTable);
+                let is_current = self.revision == auth.revision();
+                mutant!(MergeOldTable, let is_current = true);
                 if is_current && auth.is_enabled() {
                     store.tokens().merge(rows, auth.revision(), at);
                 }

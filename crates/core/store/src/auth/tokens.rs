@@ -12,8 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Moment;
-use base::mutant::{Mutant, is_on};
+use base::{Moment, mutant};
 use sha2::{Digest as _, Sha256};
 
 use crate::sync::{AtomicU64, Ordering, RwLock};
@@ -102,7 +101,8 @@ impl Tokens {
     /// Adds the token of a login that is being applied.
     pub(crate) fn assign(&self, token: &str, user: &str, revision: u64, now: Moment) {
         let mut all = self.all.write();
-        let began = if is_on(Mutant::LateLoginIsFresh) { Some(now) } else { all.caught_up };
+        let began = all.caught_up;
+        mutant!(LateLoginIsFresh, let began = Some(now));
         if let Some(began) = began {
             all.insert(TokenDigest::of(token), user.into(), revision, began + self.ttl, now);
         }
@@ -112,7 +112,8 @@ impl Tokens {
     pub(super) fn merge(&self, rows: &[Row], revision: u64, at: Moment) {
         let mut all = self.all.write();
         for Row { digest, user, idle } in rows {
-            let idle = if is_on(Mutant::TableForgetsIdleTime) { Duration::ZERO } else { *idle };
+            let idle = *idle;
+            mutant!(TableForgetsIdleTime, let idle = Duration::ZERO);
             all.insert(*digest, Arc::clone(user), revision, at + self.ttl.saturating_sub(idle), at);
         }
     }

@@ -17,7 +17,7 @@
 
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LeaseId, Moment};
 use proto::leasepb;
 
@@ -45,8 +45,8 @@ impl Lease {
 
     /// Whether a renewal must wait for the log to clear a checkpoint.
     pub(super) fn has_checkpoint(&self) -> bool {
-        (self.remaining > 0 || self.is_checkpoint_proposed)
-            && !is_on(Mutant::RenewalKeepsCheckpoint)
+        mutant!(RenewalKeepsCheckpoint, return false);
+        self.remaining > 0 || self.is_checkpoint_proposed
     }
 }
 
@@ -116,8 +116,8 @@ impl State {
         let seconds = i64::try_from(left.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX);
         let is_needed = seconds > 0
             && Duration::from_secs(seconds.unsigned_abs()) < lease.lifetime()
-            && !self.to_clear.contains(&id)
-            && !is_on(Mutant::RestartLeases);
+            && !self.to_clear.contains(&id);
+        mutant!(RestartLeases, let is_needed = false);
         lease.is_checkpoint_proposed |= is_needed;
         let next = now + lease.checkpoint_interval();
         self.queue_checkpoint(id, Some(next));

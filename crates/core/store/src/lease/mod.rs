@@ -28,6 +28,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use base::limits::LEASE_TTL_MAX_SECONDS;
+use base::mutant;
 use base::mutant::{Mutant, is_on};
 use base::{LeaseId, Moment};
 use bytes::Bytes;
@@ -168,7 +169,8 @@ impl Lessor {
     /// Whether the lease exists and has expired.
     pub fn has_expired(&self, id: LeaseId, now: Moment) -> bool {
         let expiry = self.state.lock().leases.get(&id).and_then(|lease| lease.expiry);
-        expiry.is_some_and(|expiry| expiry <= now) || is_on(Mutant::ExpireEarly)
+        mutant!(ExpireEarly, return true);
+        expiry.is_some_and(|expiry| expiry <= now)
     }
 
     /// Removes a lease and detaches its keys.
@@ -186,9 +188,7 @@ impl Lessor {
 
     /// Removes all leases, before the leases of an installed snapshot are loaded.
     pub(crate) fn clear(&self) {
-        if is_on(Mutant::InstallKeepsLeases) {
-            return;
-        }
+        mutant!(InstallKeepsLeases, return);
         for lease in self.leases() {
             self.remove(lease);
         }
@@ -217,7 +217,8 @@ impl Lessor {
     pub fn detach(&self, key: &[u8]) {
         let mut state = self.state.lock();
         let Some(id) = state.attached.remove(key) else { return };
-        if let Some(lease) = state.leases.get_mut(&id).filter(|_| !is_on(Mutant::DetachLeavesKey)) {
+        mutant!(DetachLeavesKey, return);
+        if let Some(lease) = state.leases.get_mut(&id) {
             lease.keys.remove(key);
         }
     }
@@ -318,8 +319,7 @@ impl Lessor {
     /// Returns up to `max` expired leases to revoke. A lease that still exists after
     /// [`EXPIRED_RETRY`] is returned again.
     pub fn expired(&self, now: Moment, max: usize) -> Expired {
-        let ahead = Duration::from_secs(u64::from(is_on(Mutant::ExpireEarly)));
-        let now = now + ahead;
+        mutant!(ExpireEarly, let now = now + Duration::from_secs(1));
         let mut state = self.state.lock();
         let mut leases = Vec::new();
         for _ in 0..EXPIRY_CHECKS_MAX {

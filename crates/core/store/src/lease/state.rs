@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LeaseId, Moment};
 use bytes::Bytes;
 use proto::leasepb;
@@ -63,9 +63,7 @@ impl Lease {
 
     /// The lease's expiry on a member that becomes the leader at `now`.
     fn begin(&self, now: Moment, extend: Duration) -> Moment {
-        if is_on(Mutant::PromoteWithoutTime) {
-            return now;
-        }
+        mutant!(PromoteWithoutTime, return now);
         now + self.lifetime() + extend
     }
 
@@ -92,7 +90,8 @@ pub(super) struct State {
 impl State {
     /// Whether a lease with this ID exists.
     pub(super) fn is_taken(&self, id: LeaseId) -> bool {
-        self.leases.contains_key(&id) && !is_on(Mutant::GrantOverLease)
+        mutant!(GrantOverLease, return false);
+        self.leases.contains_key(&id)
     }
 
     /// Moves a lease to time `due` in the expiry queue, or dequeues it if `due` is `None`.

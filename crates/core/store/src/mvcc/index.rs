@@ -18,7 +18,7 @@
 //! *Contract.* `server/storage/mvcc/index.go` of etcd v3.7.
 
 pub(crate) use base::key::End;
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LeaseId, Revision};
 
 use super::chunk::{SLOT_BYTES, Totals};
@@ -357,9 +357,7 @@ pub(crate) fn visit(
 
 /// Whether revision `at` has been compacted. A visit must recheck each time it takes the lock.
 pub(super) fn is_compacted(index: &Index, at: Revision, is_first: bool) -> bool {
-    if is_on(Mutant::VisitLooksOnce) && !is_first {
-        return false;
-    }
+    mutant!(VisitLooksOnce if !is_first, return false);
     at < index.compacted
 }
 

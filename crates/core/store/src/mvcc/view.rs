@@ -6,8 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use base::Revision;
-use base::mutant::{Mutant, is_on};
+use base::{Revision, mutant};
 use bytes::Bytes;
 
 use super::hash::HashCache;
@@ -148,9 +147,7 @@ impl View {
         if at < self.compacted {
             return Err(ReadError::Compacted);
         }
-        if is_on(Mutant::OldReadSeesNewer) {
-            return Ok(self.revision);
-        }
+        mutant!(OldReadSeesNewer, return Ok(self.revision));
         Ok(at)
     }
 

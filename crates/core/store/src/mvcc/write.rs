@@ -7,7 +7,7 @@
 //!
 //! *Contract.* `server/storage/mvcc/kvstore_txn.go` and `server/etcdserver/txn` of etcd v3.7.
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{LeaseId, Revision};
 use bytes::Bytes;
 use proto::etcdserverpb::request_op::Request;
@@ -272,9 +272,7 @@ impl<'a> Writer<'a> {
         let at = self.next_key();
         let Some(found) = self.before.core.index.write().delete(key, at) else { return };
         self.change(at, true, row::tombstone(key), Some(found));
-        if is_on(Mutant::DeleteKeepsLease) {
-            return;
-        }
+        mutant!(DeleteKeepsLease, return);
         // Otherwise revoking the lease would delete a later key of the same name.
         self.lessor.detach(key);
     }
@@ -329,10 +327,10 @@ impl<'a> Writer<'a> {
     /// Runs a nested transaction along the path chosen before the outer one changed anything.
     fn run_nested(&mut self, path: &Path, request: &TxnRequest) -> Result<TxnResponse, TxnError> {
         let header = Some(header(Revision(0)));
-        if is_on(Mutant::NestedCompareLate) {
+        mutant!(NestedCompareLate, {
             let path = Path::decide(&self.view(), request)?;
             return Ok(TxnResponse { header, ..self.run(&path, request)? });
-        }
+        });
         Ok(TxnResponse { header, ..self.run(path, request)? })
     }
 }

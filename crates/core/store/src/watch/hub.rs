@@ -15,6 +15,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use base::key::End;
+use base::mutant;
 use base::mutant::{Mutant, is_on};
 use base::{Moment, Revision, WatchId};
 use bytes::Bytes;
@@ -98,7 +99,8 @@ pub(super) struct Subscription {
 impl Subscription {
     /// Whether the watcher wants the events of `revision`.
     fn wants(&self, revision: Revision) -> bool {
-        revision >= self.from || is_on(Mutant::WatchBeforeStart)
+        mutant!(WatchBeforeStart, return true);
+        revision >= self.from
     }
 }
 
@@ -387,9 +389,7 @@ impl Hub {
     /// Continues at `revision` after a snapshot has replaced the state. Every subscribed watcher is
     /// marked as lagging, so that it reads the missed changes from the new history.
     pub(crate) fn restart(&self, revision: Revision) {
-        if is_on(Mutant::InstallForgetsWatchers) {
-            return;
-        }
+        mutant!(InstallForgetsWatchers, return);
         let mut state = self.state.lock();
         assert!(revision >= state.revision, "revisions must not decrease");
         let previous = std::mem::replace(&mut state.revision, revision);
@@ -405,7 +405,8 @@ impl Hub {
     /// Drains `queue`, and returns its content with a revision up to which no event can follow.
     pub fn settle(&self, queue: &Queue, waker: &Waker) -> (Revision, Drained) {
         let (settled, drained) = (self.published(), queue.drain(waker));
-        (if is_on(Mutant::SettleInTwoSteps) { self.published() } else { settled }, drained)
+        mutant!(SettleInTwoSteps, let settled = self.published());
+        (settled, drained)
     }
 
     /// Wakes a stream once: now if a revision after `seen` is published, or else with the next one.

@@ -8,7 +8,7 @@
 
 use std::cmp::Ordering;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use bytes::Bytes;
 
 pub(super) const LEFT: usize = 0;
@@ -151,8 +151,8 @@ impl<V: Copy> Node<V> {
                 greatest = child.greatest_end.as_ref();
             }
         }
-        let own = self.interval.end.as_ref();
-        self.greatest_end = if is_on(Mutant::RangeHidesLonger) { own } else { greatest }.cloned();
+        mutant!(RangeHidesLonger, let greatest = self.interval.end.as_ref());
+        self.greatest_end = greatest.cloned();
     }
 }
 

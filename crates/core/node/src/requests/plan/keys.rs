@@ -1,7 +1,6 @@
 //! Plans for key-value, lease and watch requests.
 
-use base::LeaseId;
-use base::mutant::{Mutant, is_on};
+use base::{LeaseId, mutant};
 use bytes::Bytes;
 use proto::etcdserverpb::compare::CompareTarget;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -333,7 +332,8 @@ impl Request for LeaseKeepAliveRequest {
 
     /// A renewal accesses no key, and a password change must not end the user's sessions at once.
     fn accepts_earlier_password(&self) -> bool {
-        !is_on(Mutant::PasswordEndsRenewals)
+        mutant!(PasswordEndsRenewals, return false);
+        true
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -369,8 +369,8 @@ impl Request for ListedKeys<'_> {
     }
 
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-        let keys = if is_on(Mutant::ListUncheckedKeys) { &[] } else { self.0 };
-        keys.iter().try_for_each(|key| judge(read(key, &[])))
+        mutant!(ListUncheckedKeys, return Ok(()));
+        self.0.iter().try_for_each(|key| judge(read(key, &[])))
     }
 }
 

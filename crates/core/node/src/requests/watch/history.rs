@@ -9,7 +9,7 @@ use std::mem::take;
 use std::ops::Range;
 use std::sync::Arc;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{Revision, WatchId};
 use bytes::Bytes;
 use store::watch::{EVENT_OVERHEAD_BYTES, Event, EventMemory, Events, Matcher, Pin, Watched};
@@ -179,9 +179,7 @@ impl WatchStream {
         let mut numbers = BTreeMap::new();
         for (turn, id) in Vec::from_iter(self.behind.iter().copied().take(PASS_WATCHERS_MAX)) {
             let watcher = self.watchers.get_mut(&id)?;
-            if is_on(Mutant::WatchSkipsCompacted) {
-                watcher.cursor = watcher.cursor.max(compact_revision);
-            }
+            mutant!(WatchSkipsCompacted, watcher.cursor = watcher.cursor.max(compact_revision));
             let (watched, from, was_live) =
                 (watcher.watched.clone(), watcher.cursor, watcher.was_live);
             if from < compact_revision {

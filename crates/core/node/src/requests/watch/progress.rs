@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use base::mutant::{Mutant, is_on};
+use base::mutant;
 use base::{Revision, WatchId};
 
 use super::{NO_WATCH, Response, WatchStream, Watcher};
@@ -81,7 +81,8 @@ impl WatchStream {
     }
 
     fn are_all_fed(&self) -> bool {
-        !self.is_behind() || is_on(Mutant::WatchProgressEarly)
+        mutant!(WatchProgressEarly, return true);
+        !self.is_behind()
     }
 
     fn all_start_by(&self, revision: Revision) -> bool {
@@ -107,9 +108,8 @@ impl WatchStream {
     pub(super) fn is_progress_due(&self) -> bool {
         let is_sent = self.live.lagging.is_empty()
             && self.live.batches.front().is_none_or(|batch| batch.revision > self.settled);
-        self.wants_progress()
-            && self.settled >= self.progress.not_before
-            && (is_sent || is_on(Mutant::WatchProgressSkipsQueue))
+        mutant!(WatchProgressSkipsQueue, let is_sent = true);
+        self.wants_progress() && self.settled >= self.progress.not_before && is_sent
     }
 
     /// Decides on one wanted notification. None covers a watcher that reads history.
@@ -137,7 +137,8 @@ impl WatchStream {
             Notify::Never => false,
             Notify::Always => true,
         };
-        let is_fed = watcher.subscription.is_some() || is_on(Mutant::WatchProgressEarly);
+        let is_fed = watcher.subscription.is_some();
+        mutant!(WatchProgressEarly, let is_fed = true);
         (is_wanted && is_fed && watcher.start <= settled).then(|| {
             watcher.resume = self.progress.resume_at(settled.next());
             Response::new(id, settled)
