@@ -56,11 +56,11 @@ func fillRevisions(t *testing.T, client *clientv3.Client, revisions int) int64 {
 	return p.Header.Revision
 }
 
-// TestMeasureCompactionImpactOnWrites measures on both products how long compacting COMPAT_COMPACTED revisions takes,
+// TestMeasureCompactionImpactOnWrites measures on both products how long compacting 1,000 revisions takes,
 // and how much it delays writes. Only the responses are checked.
 func TestMeasureCompactionImpactOnWrites(t *testing.T) {
 	harness.Parallel(t)
-	revisions := harness.EnvInt(t, "COMPAT_COMPACTED", 1000)
+	revisions := 1000
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		m := harness.LaunchMeasured(t, kind)
 		client := m.Client()

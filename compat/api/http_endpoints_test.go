@@ -329,7 +329,7 @@ func TestLockServesManyWaitersInOrder(t *testing.T) {
 	m := harness.Launch(t, harness.Ours)
 	client := m.Client()
 	t.Cleanup(func() { client.Close() })
-	crowd(t, m, client, harness.EnvInt(t, "COMPAT_CROWD", 300))
+	crowd(t, m, client, 300)
 }
 
 func crowd(t *testing.T, m *harness.Member, client *clientv3.Client, count int) {

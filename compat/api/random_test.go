@@ -17,8 +17,8 @@ import (
 func TestRandomHistoryMatchesEtcd(t *testing.T) {
 	harness.Parallel(t)
 	seed := harness.Seed(t)
-	ops := harness.EnvInt(t, "COMPAT_OPS", harness.Size(1500, 3000))
-	t.Logf("again: COMPAT_SEED=%d COMPAT_OPS=%d go test -run TestRandomHistoryMatchesEtcd ./api", seed, ops)
+	ops := harness.Scaled(t, "operations", harness.Size(1500, 3000), 20_000)
+	t.Logf("again, at the same size: COMPAT_SEED=%d go test -run TestRandomHistoryMatchesEtcd ./api", seed)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	l := &workload.Lockstep{T: t, Ctx: ctx, Pair: fixture.LaunchPair(t)}

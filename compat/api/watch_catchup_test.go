@@ -48,11 +48,10 @@ type backlog struct {
 }
 
 // TestManyWatchersCatchUp compares with etcd how fast watchers catch up and how long puts take meanwhile, and then
-// measures watchers that do not read. COMPAT_BEHIND is the length of the history, COMPAT_STUCK the size of a crowd. It
-// fails when a watcher misses events; times are only reported.
+// measures watchers that do not read. It fails when a watcher misses events; times are only reported.
 func TestManyWatchersCatchUp(t *testing.T) {
 	harness.BesideOthers(t)
-	behind, crowd := harness.EnvInt(t, "COMPAT_BEHIND", 2000), harness.EnvInt(t, "COMPAT_STUCK", 50)
+	behind, crowd := harness.Scaled(t, "revisions behind", 2000, 50_000), harness.Scaled(t, "stuck watchers", 50, 1000)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	members := [2]*crowdHistory{withHistory(ctx, t, harness.Real, behind), withHistory(ctx, t, harness.Ours, behind)}

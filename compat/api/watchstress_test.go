@@ -76,7 +76,7 @@ func concurrentWatches(t *testing.T, kind harness.Kind) {
 		writers.Go(func() {
 			g := workload.NewGenerator(int64(id))
 			g.Revision = 1
-			for range harness.EnvInt(t, "COMPAT_OPS", harness.Size(1000, 3000)) / 6 {
+			for range harness.Size(1000, 3000) / 6 {
 				var err error
 				switch g.Intn(8) {
 				case 0:

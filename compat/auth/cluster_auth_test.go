@@ -28,7 +28,7 @@ import (
 // keys, users, roles and auth revision.
 func TestMixedClusterAgreesOnAuthChanges(t *testing.T) {
 	harness.Parallel(t)
-	ops := harness.EnvInt(t, "COMPAT_CLUSTER_OPS", 1500)
+	ops := 1500
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { authTogether(t, m, ops) }, "QEQ", "EQE", "Q5Q")
 }
 

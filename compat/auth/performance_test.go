@@ -3,10 +3,8 @@ package auth
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,13 +32,10 @@ type measuredServer struct {
 }
 
 // TestMeasureAuthCost measures the cost of authentication: logins, and reads and writes without users, with a few
-// permission ranges, and with ten thousand. The servers run side by side and are measured in turns. COMPAT_AUTH_CALLS
-// sets the calls per turn. The default is too low for meaningful figures, and only checks that all calls succeed.
+// permission ranges, and with ten thousand. The servers run side by side and are measured in turns.
+// The small size is too low for meaningful figures, and only checks that all calls succeed.
 func TestMeasureAuthCost(t *testing.T) {
-	calls, err := strconv.Atoi(os.Getenv("COMPAT_AUTH_CALLS"))
-	if err != nil {
-		calls = 50
-	}
+	calls := harness.Scaled(t, "calls with users", 50, 5000)
 	roles := min(1000, calls)
 	var servers []*measuredServer
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
@@ -127,10 +122,7 @@ func TestMeasureAuthCost(t *testing.T) {
 // TestRateLimitRejectsOnlyTheNoisyUser lets a rate-limited user send as much as possible, and measures the write
 // latency of another user, in turns with and without that load. Only the limited user may be rejected.
 func TestRateLimitRejectsOnlyTheNoisyUser(t *testing.T) {
-	calls, err := strconv.Atoi(os.Getenv("COMPAT_AUTH_CALLS"))
-	if err != nil {
-		calls = 500
-	}
+	calls := harness.Scaled(t, "calls with users", 500, 5000)
 	limits := fixture.WriteFile(t, filepath.Join(t.TempDir(), "limits"), "users: [{users: [ann], requestsPerSecond: 200}]")
 	m := harness.LaunchMeasured(t, harness.Ours, append([]string{"--limits=" + limits}, fixture.CheapBcrypt...)...)
 	c := apicase.NewCaller(t, m)
@@ -159,7 +151,7 @@ func TestRateLimitRejectsOnlyTheNoisyUser(t *testing.T) {
 		if turn == 1 {
 			expect.Eventually(t, "the noisy user reaches the rate limit", isLimited.Load)
 		}
-		if os.Getenv("COMPAT_AUTH_CALLS") != "" {
+		if harness.IsScaled(t) {
 			time.Sleep(1500 * time.Millisecond) // until the limited user has spent its burst allowance
 		}
 		for range max(calls/50, 10) {

@@ -49,9 +49,9 @@ func memoryAndDisk(t *testing.T, m *harness.Member) (memory, disk int) {
 	return memory, disk >> 20
 }
 
-// The store is down for COMPAT_BACKUP_OUTAGE seconds. A member without a backup gets the same load, for comparison.
+// The store is down for ten minutes. A member without a backup gets the same load, for comparison.
 func TestBackupLongOutage(t *testing.T) {
-	outage := time.Duration(harness.EnvInt(t, "COMPAT_BACKUP_OUTAGE", 600)) * time.Second
+	outage := time.Duration(harness.Scaled(t, "seconds of outage", 20, 600)) * time.Second
 	s := newBackupSite(t)
 	c, client := s.launch(1)
 	members := []*harness.Member{c.Members[0], harness.Launch(t, harness.Ours)}
@@ -90,7 +90,7 @@ func TestBackupLongOutage(t *testing.T) {
 // Members with and without a backup get the same load in turns. The medians of the rounds are compared.
 func TestBackupOverhead(t *testing.T) {
 	const rounds, ratioMax = 11, 1.1
-	turn := time.Duration(harness.EnvInt(t, "COMPAT_BACKUP_TURN", 4)) * time.Second
+	turn := time.Duration(4) * time.Second
 	backedUp := harness.Launch(t, harness.Ours, "--backup-to="+harness.NewRemoteBucket(t).URL())
 	awaitRestorable(t, 1, backedUp)
 	var cpu, p99 [2][]float64
@@ -144,9 +144,9 @@ func runForPeak(t *testing.T, cmd *exec.Cmd) (peak int) {
 	return peak >> 10
 }
 
-// A base of 350 MB and 130,000 later revisions with 230 MB are restored. COMPAT_BACKUP_SCALE scales both, in percent.
+// A base of 350 MB and 130,000 later revisions with 230 MB are restored. The scale applies to both.
 func TestBackupRestoreSize(t *testing.T) {
-	percent := harness.EnvInt(t, "COMPAT_BACKUP_SCALE", 100)
+	percent := harness.Scaled(t, "percent of 580 MB", 5, 100)
 	// Values of this size fill the pages of the database, so each takes about 2,100 bytes.
 	const valueBytes = 1770
 	keys, revisions := 1660*percent, 1300*percent
@@ -193,11 +193,11 @@ func TestBackupRestoreSize(t *testing.T) {
 	}
 }
 
-// The requests of two clusters with default settings, one of them idle, are counted for COMPAT_BACKUP_COUNTED seconds.
-// The default covers two periods of listing and merging.
+// The requests of two clusters with default settings, one of them idle, are counted.
+// The full size covers two periods of listing and merging.
 func TestBackupRequestsPerDay(t *testing.T) {
 	const dollarsPerPutOrList, dollarsPerGet = 0.005 / 1000, 0.0004 / 1000
-	counted := time.Duration(harness.EnvInt(t, "COMPAT_BACKUP_COUNTED", 610)) * time.Second
+	counted := time.Duration(harness.Scaled(t, "seconds counted", 30, 610)) * time.Second
 	busy, idle := newBackupSite(t), newBackupSite(t)
 	_, client := busy.launch(3)
 	idle.launch(3)

@@ -27,11 +27,11 @@ const (
 	restoreQuota    = "--quota-backend-bytes=8000000000"
 )
 
-// TestRestoreTimeAndMemory measures the time from a snapshot of COMPAT_SNAPSHOT_MB until three members answer
+// TestRestoreTimeAndMemory measures the time from a snapshot until three members answer
 // linearizable reads. Both products raise the revision, and restore all members at once.
 func TestRestoreTimeAndMemory(t *testing.T) {
-	size := harness.EnvInt(t, "COMPAT_SNAPSHOT_MB", 8)
-	file, keys := filledSnapshot(t, size, harness.EnvInt(t, "COMPAT_VALUE_BYTES", 1024))
+	size := harness.Scaled(t, "MB of snapshot", 8, 2000)
+	file, keys := filledSnapshot(t, size, 1024)
 	took := map[harness.Kind]float64{}
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		t.Run(kind.String(), func(t *testing.T) {

@@ -115,7 +115,7 @@ func restartAsLeader(t *testing.T, c *harness.Cluster, leader *harness.Member) {
 // product on its directory. Either product must be able to finish an installation that the other began.
 func TestSnapshotInstallSurvivesKill(t *testing.T) {
 	harness.Parallel(t)
-	rounds := harness.EnvInt(t, "COMPAT_INSTALL_KILLS", 3)
+	rounds := harness.Scaled(t, "kills during installs", 3, 40)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { installKilled(t, m, rounds) }, "QEQ")
 }
 

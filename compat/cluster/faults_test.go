@@ -77,7 +77,7 @@ const faultWrites = 3
 // be linearizable, and any connected majority must keep serving.
 func TestLinearizableUnderNetworkFaults(t *testing.T) {
 	harness.Parallel(t)
-	faults := harness.EnvInt(t, "COMPAT_FAULTS", 4)
+	faults := harness.Scaled(t, "faults", 4, 60)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { clusterFaults(t, m, faults) }, "QQE")
 }
 
@@ -148,7 +148,7 @@ func unknown(operations []linear.Operation) int {
 // anything.
 func TestLinearizableUnderRandomFaultsAndKills(t *testing.T) {
 	harness.Parallel(t)
-	strokes := harness.EnvInt(t, "COMPAT_RANDOM_FAULTS", 8)
+	strokes := harness.Scaled(t, "random faults", 8, 300)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { nemesis(t, m, strokes) }, "QQQ")
 }
 

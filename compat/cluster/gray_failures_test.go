@@ -31,7 +31,7 @@ func TestStalledFollowerDelaysNoWrites(t *testing.T) {
 }
 
 func stalledFollower(t *testing.T, m clusters.Mix) {
-	seconds := harness.EnvInt(t, "COMPAT_STALLED", 5)
+	seconds := 5
 	c := harness.NewCluster(t, true, m.Kinds(), "--quota-backend-bytes=8589934592")
 	for _, member := range c.Members {
 		member.Env = append(member.Env, "ETCD_VERIFY=") // etcd's internal checks would slow it down

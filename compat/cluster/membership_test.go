@@ -24,7 +24,7 @@ import (
 // and as learners, change their addresses, are killed, and are removed, including the leader.
 func TestMembershipChanges(t *testing.T) {
 	harness.Parallel(t)
-	changes := harness.EnvInt(t, "COMPAT_CHANGES", 6)
+	changes := harness.Scaled(t, "changes", 6, 30)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { membershipChanges(t, m, changes) }, "QQE", "5Q5")
 }
 
@@ -512,7 +512,7 @@ func (r *refusalProbe) waitUnhealthy() {
 // because an etcd leader drops such a change and lets its request time out.
 func TestMembershipChangesInARow(t *testing.T) {
 	harness.Parallel(t)
-	changes := harness.EnvInt(t, "COMPAT_CHANGES_IN_A_ROW", 100)
+	changes := 100
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) {
 		c := harness.LaunchCluster(t, false, m.Kinds(), "--strict-reconfig-check=false")
 		leader := c.Members[slices.Index(m.Kinds(), harness.Ours)]

@@ -20,7 +20,7 @@ type migrationWay struct {
 // mix give the order of the products.
 func TestRollingMigrationUnderLoad(t *testing.T) {
 	harness.Parallel(t)
-	rounds := harness.EnvInt(t, "COMPAT_MIGRATIONS", 1)
+	rounds := harness.Scaled(t, "migrations", 1, 10)
 	for _, way := range harness.Draw(t, 1, []migrationWay{
 		{"in place", changeInPlace},
 		{"by replacement", changeByReplacement},

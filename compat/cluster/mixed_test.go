@@ -23,7 +23,7 @@ import (
 // members at once, while leadership moves. All members must then agree at every revision that is checked.
 func TestMixedClusterAgreesOnRandomWorkload(t *testing.T) {
 	harness.Parallel(t)
-	ops := harness.EnvInt(t, "COMPAT_CLUSTER_OPS", 1200)
+	ops := harness.Scaled(t, "operations", 1200, 20_000)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { mixedTogether(t, m, ops) }, "QQE", "6QE", "8QE", "5QQ")
 }
 
@@ -38,7 +38,7 @@ func mixedTogether(t *testing.T, m clusters.Mix, ops int) {
 // voters and as learners that are promoted.
 func TestMembersJoinUnderLoad(t *testing.T) {
 	harness.Parallel(t)
-	ops := harness.EnvInt(t, "COMPAT_CLUSTER_OPS", 800)
+	ops := harness.Scaled(t, "operations beside joins", 800, 10_000)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { mixedJoined(t, m, ops) }, "EQQ", "QE8", "5Q5")
 }
 

@@ -206,7 +206,7 @@ func peerRequests(t *testing.T, c *harness.Cluster) string {
 // under load. The members must report the input, keep their memory bounded, and lose no data.
 func TestPeerPortSurvivesMalformedStreams(t *testing.T) {
 	harness.Parallel(t)
-	rounds := harness.EnvInt(t, "COMPAT_ABUSES", 1)
+	rounds := harness.Scaled(t, "rounds of bad input", 1, 20)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { peerAbuse(t, m, rounds) }, "QQE")
 }
 
@@ -396,7 +396,7 @@ func brokenRequests(t *testing.T, target *harness.Member) {
 // leader must not buffer everything, the other members must keep serving, and the member must catch up.
 func TestPeerThatStopsReadingCostsBoundedMemory(t *testing.T) {
 	harness.Parallel(t)
-	megabytes := harness.EnvInt(t, "COMPAT_STOPPED_MB", 60)
+	megabytes := harness.Scaled(t, "MB for a stopped peer", 60, 300)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { peerStops(t, m, megabytes) }, "QQE")
 }
 

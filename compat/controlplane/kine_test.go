@@ -45,7 +45,7 @@ func TestKubernetesLeavesKine(t *testing.T) {
 			url, p := database(t), newPlane(t)
 			pid, address := p.startKine(kine, url)
 			p.serve([]string{"http://" + address}, noOwnLease)
-			p.populate(harness.EnvInt(t, "COMPAT_KINE_OBJECTS", 200))
+			p.populate(harness.Scaled(t, "objects", 200, 6000))
 			before := p.stopAndList()
 			// k3s stops its kine with the API server, so another kine serves the database for the copy.
 			p.kill(pid)

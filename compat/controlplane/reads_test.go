@@ -32,8 +32,8 @@ type pair [2]*plane
 // TestMeasureKubernetesReads measures what users of kube-apiserver notice of early progress notifications, and what
 // those cost the API server. It fails if a list misses a preceding write.
 func TestMeasureKubernetesReads(t *testing.T) {
-	rounds := harness.EnvInt(t, "COMPAT_KUBERNETES_ROUNDS", 1)
-	period := time.Duration(harness.EnvInt(t, "COMPAT_KUBERNETES_CPU_SECONDS", 7)) * time.Second
+	rounds := harness.Scaled(t, "rounds", 1, 5)
+	period := time.Duration(7) * time.Second
 	one := pair{startPlane(t, harness.Real, 1), startPlane(t, harness.Ours, 1)}
 	three := pair{startPlane(t, harness.Real, 3), startPlane(t, harness.Ours, 3)}
 	for _, p := range three {

@@ -107,10 +107,10 @@ func (call exploreCall) measure(t *testing.T, m *harness.Member, client *clientv
 	return measure.MedianOf(times), measure.MedianOf(without), measure.MedianOf(with)
 }
 
-// Measures ls, du and find among a million keys, where the targets apply, and then among COMPAT_EXPLORE_KEYS.
+// Measures ls, du and find among a million keys, where the targets apply, and then among up to ten million.
 func TestExploreSpeed(t *testing.T) {
 	const targetKeys, p99RatioMax = 1_000_000, 1.5
-	total := harness.EnvInt(t, "COMPAT_EXPLORE_KEYS", 10_000_000)
+	total := harness.Scaled(t, "explored keys", 1_000_000, 10_000_000)
 	m := harness.Launch(t, harness.Ours, "--max-txn-ops=2000", "--quota-backend-bytes=8589934592")
 	client, written := fixture.Client(t, m), 0
 	for _, keys := range slices.Compact([]int{min(total, targetKeys), total}) {

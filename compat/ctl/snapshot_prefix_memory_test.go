@@ -25,7 +25,7 @@ import (
 func TestSnapshotPrefixMemoryIsBounded(t *testing.T) {
 	harness.BesideOthers(t)
 	const peakMaxMiB = 256
-	megabytes := harness.EnvInt(t, "COMPAT_PREFIX_MB", 40)
+	megabytes := harness.Scaled(t, "MB", 40, 2000)
 	for _, shape := range []struct {
 		name                           string
 		transactions, keys, valueBytes int
@@ -33,8 +33,8 @@ func TestSnapshotPrefixMemoryIsBounded(t *testing.T) {
 	}{
 		{"values of 10 kB", megabytes, 100, 10_000, false},
 		{"values of 1 MB", megabytes, 1, 1_000_000, false},
-		{"small keys", harness.EnvInt(t, "COMPAT_PREFIX_KEYS", 50_000) / 1000, 1000, 8, false},
-		{"a lease for each key", harness.EnvInt(t, "COMPAT_PREFIX_LEASES", 200), 1, 8, true},
+		{"small keys", harness.Scaled(t, "keys", 50_000, 10_000_000) / 1000, 1000, 8, false},
+		{"a lease for each key", harness.Scaled(t, "leases", 200, 200_000), 1, 8, true},
 	} {
 		t.Run(shape.name, func(t *testing.T) {
 			flags := []string{"--quota-backend-bytes=20000000000", "--max-txn-ops=1000"}

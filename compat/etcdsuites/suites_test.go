@@ -118,7 +118,7 @@ func TestEtcdSuiteE2E(t *testing.T) { runInParallel(t, "e2e", leftOutOfE2E, slow
 func TestEtcdSuiteRobustness(t *testing.T) {
 	s := build(t, "robustness")
 	tests, skip := leaveOut(t, s, leftOutOfRobustness)
-	for range harness.EnvInt(t, "COMPAT_ROBUSTNESS_ROUNDS", 1) {
+	for range harness.Scaled(t, "rounds of robustness", 1, 3) {
 		for _, test := range tests {
 			t.Run(test, func(t *testing.T) { s.run(t, test, skip) })
 		}

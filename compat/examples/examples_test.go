@@ -88,7 +88,7 @@ func play(t *testing.T, w *world, languages []language) {
 		})
 	}
 	crashed.each("after SIGKILL", (*stage).outlastCrash)
-	for range harness.EnvInt(t, "COMPAT_EXAMPLE_ROUNDS", 1) {
+	for range harness.Scaled(t, "rounds", 1, 3) {
 		// The subjects do not know of the loss yet, so only their fences protect the data.
 		all.each("revoked leases", func(s *stage) error {
 			if err := s.job.isolate(true); err != nil {

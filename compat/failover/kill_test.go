@@ -15,7 +15,7 @@ import (
 // write may be lost, the application's watch must have no gap, and all members must agree.
 func TestLeaderKillsLoseNoWrite(t *testing.T) {
 	harness.Parallel(t)
-	rounds := harness.EnvInt(t, "COMPAT_KILLS", 3)
+	rounds := harness.Scaled(t, "kills", 3, 100)
 	clusters.EachMix(t, func(t *testing.T, m clusters.Mix) { leaderKills(t, m, rounds) }, "QQQ")
 }
 

@@ -33,10 +33,10 @@ const (
 )
 
 // TestMassLeaseExpiry lets a tenth of all leases, each with a key, expire in the same second while a client writes. It
-// also renews leases in bulk while the leader is killed. COMPAT_LEASES sets the number of leases.
+// also renews leases in bulk while the leader is killed.
 func TestMassLeaseExpiry(t *testing.T) {
 	harness.BesideOthers(t)
-	leases := harness.EnvInt(t, "COMPAT_LEASES", 2000)
+	leases := harness.Scaled(t, "leases", 2000, 1_000_000)
 	part := func(name string, run func(*testing.T)) {
 		t.Run(name, func(t *testing.T) {
 			harness.BesideOthers(t)

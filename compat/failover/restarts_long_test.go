@@ -23,8 +23,8 @@ type restartRound struct {
 // Each round has its own cluster. The clusters take turns, so only one is under load at a time, and requests that hang
 // until their timeout do not hold up the test.
 func TestMeasureRestartImpact(t *testing.T) {
-	count := harness.EnvInt(t, "COMPAT_RESTART_ROUNDS", 1)
-	stops := harness.EnvInt(t, "COMPAT_RESTART_STOPS", 2)
+	count := harness.Scaled(t, "rounds", 1, 5)
+	stops := harness.Scaled(t, "stops", 2, 7)
 	var etcd, ours, all []*restartRound
 	for range count {
 		pair := []*restartRound{
@@ -45,7 +45,7 @@ func TestMeasureRestartImpact(t *testing.T) {
 		}
 	}
 
-	planned := harness.EnvInt(t, "COMPAT_PLANNED_STOPS", 2)
+	planned := harness.Scaled(t, "planned stops", 2, 100)
 	restartInTurn(t, ours, planned, false)
 	total := sumUp(slices.Concat(takeResults(ours)...))
 	total.expectNoFailures(t)

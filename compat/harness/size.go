@@ -23,6 +23,20 @@ func Size(short, full int) int {
 	return short
 }
 
+// Scaled returns COMPAT_SCALE percent of full, which is the size in the test's proof, but at least small. It logs that size
+// under the name, and the table of evidence repeats it.
+func Scaled(t testing.TB, name string, small, full int) int {
+	t.Helper()
+	size := max(small, (full*EnvInt(t, "COMPAT_SCALE", 0)+99)/100)
+	if IsScaled(t) {
+		t.Logf("scaled size: %s: %d", name, size)
+	}
+	return size
+}
+
+// IsScaled reports whether COMPAT_SCALE asks for more than the small sizes.
+func IsScaled(t testing.TB) bool { return EnvInt(t, "COMPAT_SCALE", 0) > 0 }
+
 var newSeed = sync.OnceValue(func() int { return int(time.Now().UnixNano() % 1_000_000) })
 
 // BesideOthers marks a test as parallel, except in full size, where the test takes measurements.

@@ -76,7 +76,7 @@ func TestDoctorRaisesNoFalseAlarm(t *testing.T) {
 		}
 		return compared > 0 && compactions.Load() > 0
 	}
-	for range harness.EnvInt(t, "COMPAT_DOCTOR_RUNS", 3) - 1 {
+	for range harness.Scaled(t, "runs", 3, 100) - 1 {
 		run()
 	}
 	expect.Eventually(t, "a run compares everything", run)

@@ -34,7 +34,7 @@ func TestDoctorUnderLoad(t *testing.T) {
 			load.Stop()
 			t.Logf("evidence: %s: 5 runs during %d writes", kind, load.Acknowledged())
 
-			client, keys := d.Client(), harness.EnvInt(t, "COMPAT_DOCTOR_KEYS", 1_000_000)
+			client, keys := d.Client(), harness.Scaled(t, "keys", 10_000, 1_000_000)
 			for batch := range keys / 1000 {
 				var puts []clientv3.Op
 				for i := range 1000 {

@@ -465,7 +465,7 @@ func TestDoctorPassesAfterRollingRestarts(t *testing.T) {
 		})
 	}
 
-	runs := harness.EnvInt(t, "COMPAT_DOCTOR_RUNS", 2)
+	runs := harness.Scaled(t, "runs", 2, 100)
 	for run := range runs {
 		if run%10 == 0 {
 			for _, m := range d.Members {

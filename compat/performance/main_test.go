@@ -42,7 +42,7 @@ func TestMeasureWritePath(t *testing.T) {
 	})
 }
 
-// compare prints the medians of COMPAT_ROUNDS rounds, in which the servers take turns. COMPAT_BEFORE names another Quorate
+// compare prints the medians of several rounds, in which the servers take turns. COMPAT_BEFORE names another Quorate
 // binary to include.
 func compare(t *testing.T, loads []load) {
 	servers := []server{{name: "etcd", kind: harness.Real}}
@@ -54,7 +54,7 @@ func compare(t *testing.T, loads []load) {
 	var rows []string
 	values := map[[2]string][]float64{}
 	for _, load := range loads {
-		for round := range harness.EnvInt(t, "COMPAT_ROUNDS", 5) {
+		for round := range harness.Scaled(t, "rounds", 1, 5) {
 			for turn := range servers {
 				s := servers[(round+turn)%len(servers)]
 				passed := t.Run(load.name+"/"+s.name, func(t *testing.T) {

@@ -29,11 +29,11 @@ const (
 	writePause = 16 * time.Millisecond
 )
 
-// inTurns runs the variants in rotating order for COMPAT_REPLICA_ROUNDS rounds. It returns each variant's median, and
+// inTurns runs the variants in rotating order for several rounds. It returns each variant's median, and
 // the median of its ratios to the first variant of the same round.
 func inTurns(t *testing.T, variants ...func() float64) (medians, ratios []float64) {
 	values := make([][]float64, len(variants))
-	for round := range harness.EnvInt(t, "COMPAT_REPLICA_ROUNDS", 15) {
+	for round := range harness.Scaled(t, "rounds", 1, 15) {
 		for turn := range variants {
 			at := (round + turn) % len(variants)
 			values[at] = append(values[at], variants[at]())

@@ -10,7 +10,7 @@
 // Quorate is final. A run that only has too few serving members is reported, and passes if two more runs both pass.
 //
 // TestChosenProcedures checks the procedures in testdata against their stored ends. TestDrawnProcedures needs the build tag
-// soak, and compares COMPAT_PROCEDURES procedures from COMPAT_SEED on, or else the files in COMPAT_REPLAY. It builds 1.2 from
+// soak, and compares up to 500 procedures from COMPAT_SEED on, or else the files in COMPAT_REPLAY. It builds 1.2 from
 // git, unless COMPAT_BASELINE names a binary. A failure prints the steps, and keeps the logs. Store the steps instead of the
 // seed, because every change of the generator renumbers the seeds.
 //

@@ -120,7 +120,7 @@ func compareAll(t *testing.T, p procedure) (outcomes []string) {
 		"With --auto-join, %d "+joining.judge(autoJoin("auto-join", ours.binary)))
 }
 
-// TestDrawnProcedures compares COMPAT_PROCEDURES procedures, from COMPAT_SEED on. Or it compares those in the files that
+// TestDrawnProcedures compares consecutive procedures, from COMPAT_SEED on. Or it compares those in the files that
 // COMPAT_REPLAY names, separated by spaces.
 func TestDrawnProcedures(t *testing.T) {
 	procedures := map[string]procedure{}
@@ -129,7 +129,7 @@ func TestDrawnProcedures(t *testing.T) {
 	}
 	if len(procedures) == 0 {
 		first := harness.Seed(t)
-		for at := range int64(harness.EnvInt(t, "COMPAT_PROCEDURES", 20)) {
+		for at := range int64(harness.Scaled(t, "procedures", 4, 500)) {
 			procedures[fmt.Sprint("seed-", first+at)] = draw(first + at)
 		}
 	}

@@ -3,8 +3,6 @@ package proxies
 import (
 	"context"
 	"fmt"
-	"os"
-	"strconv"
 	"testing"
 	"time"
 
@@ -16,12 +14,9 @@ import (
 )
 
 // TestMeasureGrpcProxyCost measures the cost of a call through etcd's proxy and ours, alternating in front of one etcd
-// member. COMPAT_PROXY_CALLS sets the calls per round; the default is too small for meaningful figures.
+// member. The small size is too low for meaningful figures.
 func TestMeasureGrpcProxyCost(t *testing.T) {
-	calls, err := strconv.Atoi(os.Getenv("COMPAT_PROXY_CALLS"))
-	if err != nil {
-		calls = 50
-	}
+	calls := harness.Scaled(t, "calls through the proxy", 50, 10_000)
 	m := harness.LaunchMeasured(t, harness.Real)
 	work := []struct {
 		name string

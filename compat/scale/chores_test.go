@@ -26,10 +26,10 @@ import (
 // headroomMiB is what docs/tasks/limits.md advises above the index.
 const headroomMiB = 256
 
-// TestMeasureChores runs each chore on both products, on one database of COMPAT_KEYS keys. It enforces the limits on
+// TestMeasureChores runs each chore on both products, on one large database. It enforces the limits on
 // bytes, and only reports times.
 func TestMeasureChores(t *testing.T) {
-	d := aged(t, harness.EnvInt(t, "COMPAT_KEYS", 100_000), 2)
+	d := aged(t, harness.Scaled(t, "keys", 100_000, 10_000_000), 2)
 	limit := d.limitMemory()
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
 		harness.MustStop(t, d.Member)

@@ -25,13 +25,13 @@ const compactions = 10
 // failures matches the line that `quorate bench` prints for each kind of error.
 var failures = regexp.MustCompile(`(?m)^  \[\d+\]\t`)
 
-// TestLargeMemberUnderLoad serves the requests of 5,000 Kubernetes nodes for COMPAT_SECONDS on a database of COMPAT_KEYS
-// keys, and then kills the member during writes. Before the load, it measures how long a new member takes.
+// TestLargeMemberUnderLoad serves the requests of 5,000 Kubernetes nodes from a large database,
+// and then kills the member during writes. Before the load, it measures how long a new member takes.
 func TestLargeMemberUnderLoad(t *testing.T) {
-	d := aged(t, harness.EnvInt(t, "COMPAT_KEYS", 100_000), 2)
+	d := aged(t, harness.Scaled(t, "keys", 100_000, 28_000_000), 2)
 	d.measureCatchUp(t, d.limitMemory())
 	d.measureColdPuts(t)
-	d.serveKubernetes(t, time.Duration(harness.EnvInt(t, "COMPAT_SECONDS", 10))*time.Second)
+	d.serveKubernetes(t, time.Duration(harness.Scaled(t, "seconds", 10, 1200))*time.Second)
 	d.report(t, "peak memory under load, MiB", peakMiB(t, d.Member))
 
 	var writes harness.UniqueWrites

@@ -84,7 +84,7 @@ func TestURLParsingMatchesEtcd(t *testing.T) {
 	harness.Parallel(t)
 	seed := harness.Seed(t)
 	r := rand.New(rand.NewSource(seed))
-	texts := make([]string, harness.EnvInt(t, "COMPAT_URLS", harness.Size(15_000, 50_000)))
+	texts := make([]string, harness.Size(15_000, 50_000))
 	for i := range texts {
 		texts[i] = randomURL(r)
 	}

@@ -172,7 +172,7 @@ func (l *ledger) check(t *testing.T, m *harness.Member) {
 // TestKillUnderLoadLosesNoWrite repeatedly kills Quorate under load, and checks that no acknowledged write is lost.
 func TestKillUnderLoadLosesNoWrite(t *testing.T) {
 	harness.Parallel(t)
-	rounds := harness.EnvInt(t, "COMPAT_CRASHES", 3)
+	rounds := harness.Scaled(t, "crashes", 3, 50)
 	m := harness.Launch(t, harness.Ours, "--snapshot-count=500")
 	l := &ledger{last: map[string]ack{}, trying: map[string]string{}}
 	r := rand.New(rand.NewSource(time.Now().UnixNano()))

@@ -37,12 +37,12 @@ type churnMember struct {
 	size, used int64
 }
 
-// TestDatabaseSizeLevelsOffUnderSteadyWrites writes at a steady rate for COMPAT_CHURN seconds. The database file of a
+// TestDatabaseSizeLevelsOffUnderSteadyWrites writes at a steady rate. The database file of a
 // Quorate member that is compacted continually must be at most twice the size in use, plus churnSlack. The test also
 // reports write latency with and without compaction.
 func TestDatabaseSizeLevelsOffUnderSteadyWrites(t *testing.T) {
 	harness.Parallel(t)
-	length := time.Duration(harness.EnvInt(t, "COMPAT_CHURN", 4)) * time.Second
+	length := time.Duration(harness.Scaled(t, "seconds of steady writes", 4, 1800)) * time.Second
 	all := []*churnMember{
 		{name: "etcd, compacted", m: harness.LaunchMeasured(t, harness.Real), compacted: true},
 		{name: "quorate, compacted", m: harness.LaunchMeasured(t, harness.Ours), compacted: true},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -32,7 +31,7 @@ func TestDataDirHandoverKeepsAllData(t *testing.T) {
 	for _, first := range harness.Draw(t, 1, initialProducts...) {
 		for _, kill := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/killed=%v", first, kill), func(t *testing.T) {
-				if os.Getenv("COMPAT_ROUNDS_KEYS") == "" {
+				if !harness.IsScaled(t) {
 					harness.Parallel(t) // at full size, parallel runs would compete for the disk
 				}
 				rounds(t, first, kill)
@@ -45,7 +44,7 @@ func TestDataDirHandoverKeepsAllData(t *testing.T) {
 var largeStoreFlags = []string{"--quota-backend-bytes=8589934592", "--snapshot-count=200"}
 
 func rounds(t *testing.T, first harness.Kind, kill bool) {
-	keys := harness.EnvInt(t, "COMPAT_ROUNDS_KEYS", 300)
+	keys := harness.Scaled(t, "keys", 300, 1_000_000)
 	m, r, told := launchFilledEtcd(t, first, keys, !kill)
 	h := productSwitcher{t: t, m: m, r: r, people: told, points: 12}
 	huge := keys > 100_000
@@ -137,7 +136,7 @@ func (h *productSwitcher) end() {
 // the same directory. No acknowledged write may be lost.
 func TestDataDirHandoverAfterKillLosesNoWrite(t *testing.T) {
 	harness.Parallel(t)
-	kills := harness.EnvInt(t, "COMPAT_ROUND_KILLS", 3)
+	kills := harness.Scaled(t, "kills", 3, 15)
 	for _, first := range harness.Draw(t, 1, initialProducts...) {
 		t.Run(first.String(), func(t *testing.T) {
 			harness.Parallel(t)
@@ -196,7 +195,7 @@ func roundsKilled(t *testing.T, first harness.Kind, kills int) {
 // the storage version.
 func TestDataDirDowngradesTo35AndBack(t *testing.T) {
 	harness.Parallel(t)
-	m, r, told := launchFilledEtcd(t, harness.Real, harness.EnvInt(t, "COMPAT_ROUNDS_KEYS", 100), false)
+	m, r, told := launchFilledEtcd(t, harness.Real, 100, false)
 	h := productSwitcher{t: t, m: m, r: r, people: told, points: 6}
 	h.to(harness.Ours, false)
 	downgradeTo(t, m, "3.6")

@@ -34,7 +34,7 @@ func olderDirectory(t *testing.T, older harness.Kind, isKilled bool, count int) 
 	r := rand.New(rand.NewSource(int64(count)))
 	for _, next := range []harness.Kind{harness.Ours, harness.Real} {
 		workload.DisarmAlarms(t, m)
-		workload.Run(t, m, r, harness.EnvInt(t, "COMPAT_OLDER_OPS", 150))
+		workload.Run(t, m, r, harness.Scaled(t, "operations", 150, 3000))
 		before := workload.State(t, m)
 		harness.MustEnd(t, m, isKilled)
 		m.Kind = next

@@ -162,7 +162,7 @@ func spoilings() []spoiling {
 
 // TestRefusedDataDirIsUnchanged starts Quorate with various flags on directories that are too new, partially copied or
 // not etcd's. Each must be rejected with one log line and stay unchanged, byte for byte. On directories with harmless
-// damage, Quorate must start. With COMPAT_ROUNDS_REAL set, the test also reports what etcd 3.7 does with each
+// damage, Quorate must start. In full size, the test also reports what etcd 3.7 does with each
 // directory.
 func TestRefusedDataDirIsUnchanged(t *testing.T) {
 	harness.Parallel(t)
@@ -233,7 +233,7 @@ func untouched(t *testing.T, one spoiling, m *harness.Member, clean string) {
 // realOn starts real etcd on a damaged directory and describes the outcome.
 func realOn(t *testing.T, one spoiling, m *harness.Member, clean string, flags []string) string {
 	t.Helper()
-	if os.Getenv("COMPAT_ROUNDS_REAL") == "" {
+	if !harness.Full() {
 		return ""
 	}
 	twin := m.Clone(harness.Real, filepath.Join(t.TempDir(), "m.etcd"))

@@ -64,8 +64,8 @@ func peakMiB(t *testing.T, m *harness.Member) int {
 // protocol receive the previous values. One more watcher reads them from the history.
 func TestDeletionsStayWithinTheMemoryLimit(t *testing.T) {
 	harness.BesideOthers(t)
-	large := keySet{harness.EnvInt(t, "COMPAT_DELETED_MB", 100) * 20, 50_000}
-	small := keySet{harness.EnvInt(t, "COMPAT_DELETED_KEYS", 150_000), 8}
+	large := keySet{harness.Scaled(t, "deleted MB", 100, 1000) * 20, 50_000}
+	small := keySet{harness.Scaled(t, "deleted keys", 150_000, 2_000_000), 8}
 	ways := []string{"delete", "txn", "json-delete", "json-txn", "revoke", "json-revoke", "expiry"}
 	for name, set := range map[string]keySet{"large": large, "small": small} {
 		t.Run(name, func(t *testing.T) {

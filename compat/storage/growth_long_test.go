@@ -55,10 +55,10 @@ func overwrite(t *testing.T, m *harness.Member, writers int, set keySet, pause t
 	return &puts
 }
 
-// TestGrowthNewMember adds a learner to a member with COMPAT_DATABASE_MB of data, while clients write up to 16 MB/s.
+// TestGrowthNewMember adds a learner to a member with up to 2 GB of data, while clients write up to 16 MB/s.
 func TestGrowthNewMember(t *testing.T) {
 	const limit = 512
-	megabytes := harness.EnvInt(t, "COMPAT_DATABASE_MB", 2000)
+	megabytes := harness.Scaled(t, "MB for a new member", 50, 2000)
 	inTurnWithLimit(t, limit, func(t *testing.T, kind harness.Kind, flags []string) {
 		if megabytes < 2000 { // with the defaults, the log of a small run would still be complete
 			flags = append(flags, "--snapshot-count=100", "--snapshot-catchup-entries=100")
@@ -98,11 +98,11 @@ func TestGrowthNewMember(t *testing.T) {
 	})
 }
 
-// TestGrowthOverwrites overwrites 128 keys as fast as possible for COMPAT_SECONDS, in both products at the same time.
+// TestGrowthOverwrites overwrites 128 keys as fast as possible, in both products at the same time.
 // It compacts after a fixed number of revisions. With a fixed time, the retained history would follow the write rate.
 func TestGrowthOverwrites(t *testing.T) {
 	const revisionsPerCompaction = 1000
-	duration := time.Duration(harness.EnvInt(t, "COMPAT_SECONDS", 600)) * time.Second
+	duration := time.Duration(harness.Scaled(t, "seconds", 20, 600)) * time.Second
 	fixture.Both(func(kind harness.Kind) bool {
 		return t.Run(kind.String(), func(t *testing.T) {
 			m := harness.LaunchMeasured(t, kind)
@@ -135,10 +135,10 @@ func TestGrowthOverwrites(t *testing.T) {
 	})
 }
 
-// TestGrowthDeletion deletes COMPAT_DELETED_MB of values that four watchers ask for.
+// TestGrowthDeletion deletes up to 1 GB of values that four watchers ask for.
 func TestGrowthDeletion(t *testing.T) {
 	const limit = 300
-	megabytes := harness.EnvInt(t, "COMPAT_DELETED_MB", 1000)
+	megabytes := harness.Scaled(t, "deleted MB", 20, 1000)
 	inTurnWithLimit(t, limit, func(t *testing.T, kind harness.Kind, flags []string) {
 		m, set := harness.LaunchMeasured(t, kind, flags...), keySet{megabytes * 20, 50_000}
 		set.write(t, m, 0)

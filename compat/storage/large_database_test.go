@@ -23,11 +23,11 @@ const (
 	largeResidentMax = 1280 // MiB
 )
 
-// TestLargeDatabaseRestartsAndReplicates fills a database of COMPAT_LARGE MiB, restarts the member, reads everything
+// TestLargeDatabaseRestartsAndReplicates fills a database of up to 10 GB, restarts the member, reads everything
 // page by page, and adds a member, which gets the database as a snapshot.
 func TestLargeDatabaseRestartsAndReplicates(t *testing.T) {
 	harness.BesideOthers(t)
-	size := harness.EnvInt(t, "COMPAT_LARGE", 8)
+	size := harness.Scaled(t, "MB of a large database", 8, 10_000)
 	c := harness.NewCluster(t, false, []harness.Kind{harness.Ours}, "--quota-backend-bytes=64000000000",
 		"--memory-limit=1GiB", "--snapshot-count=10000", "--log-level=error")
 	c.Learns = 10 * time.Minute

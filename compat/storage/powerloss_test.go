@@ -58,7 +58,7 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 func makeImages(t *testing.T) string {
 	t.Helper()
 	out, seed := t.TempDir(), harness.Seed(t)
-	count := harness.EnvInt(t, "COMPAT_IMAGE_COUNT", 10)
+	count := harness.Scaled(t, "images", 10, 200)
 	bin, err := harness.RustExample("crash_images")
 	if err != nil {
 		t.Fatal(err)

@@ -203,13 +203,13 @@ var costlies = []measuredRequest{
 	}},
 }
 
-// TestMeasureRequestCostByStoreSize measures the CPU time of each kind of request as the store grows. COMPAT_GROWTH
-// is the largest size. The defaults are too small for meaningful figures, and only check that all requests succeed.
+// TestMeasureRequestCostByStoreSize measures the CPU time of each kind of request as the store grows.
+// The small sizes are too low for meaningful figures, and only check that all requests succeed.
 // COMPAT_GROWTH_MEMORY names an in-memory directory for an additional run.
 func TestMeasureRequestCostByStoreSize(t *testing.T) {
 	harness.BesideOthers(t)
 	sizes, rounds, most := []int{1000, 3000}, 1, 10
-	if largest := harness.EnvInt(t, "COMPAT_GROWTH", 0); largest > 0 {
+	if largest := harness.Scaled(t, "keys", 0, 10_000_000); largest > 0 {
 		sizes, rounds, most = []int{largest / 100, largest / 10, largest}, growthRounds, 1<<30
 	}
 	measure := func(name string, kind harness.Kind, directory string) {

@@ -53,7 +53,7 @@ var releases = map[harness.Kind]int{harness.Real35: 5, harness.Real36: 6, harnes
 // snapshot. After a revision bump, a request for an old revision must fail as compacted.
 func TestSnapshotsRestoreAcrossProducts(t *testing.T) {
 	harness.Parallel(t)
-	all := harness.EnvInt(t, "COMPAT_ROUNDS_ALL", 0) > 0
+	all := harness.Full()
 	for _, from := range harness.Draw(t, 2, harness.Ours, harness.Real35, harness.Real36, harness.Real) {
 		t.Run(from.String(), func(t *testing.T) {
 			harness.Parallel(t)

@@ -21,11 +21,11 @@ type stall struct {
 	events, valueBytes, perConnection int
 }
 
-// TestStalledWatchersStayWithinTheMemoryLimit opens COMPAT_STALLED watch streams whose clients stop reading, at
+// TestStalledWatchersStayWithinTheMemoryLimit opens many watch streams whose clients stop reading, at
 // different moments of a write load. Some of them read again in the end, and must get every event.
 func TestStalledWatchersStayWithinTheMemoryLimit(t *testing.T) {
 	harness.BesideOthers(t)
-	watchers := harness.EnvInt(t, "COMPAT_STALLED", 200)
+	watchers := harness.Scaled(t, "stalled watchers", 200, 5000)
 	for _, s := range []stall{
 		{"live", false, 400, 1000, 1},
 		{"live-large", false, 20, 200_000, 1},

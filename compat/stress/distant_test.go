@@ -27,7 +27,7 @@ const (
 	listsWithJitter = 16
 )
 
-// TestMeasureListsOverLinks lists 60 MB over each of the clientLinks. The products take turns for COMPAT_ROUNDS rounds,
+// TestMeasureListsOverLinks lists 60 MB over each of the clientLinks. The products take turns for several rounds,
 // and the median of the rounds' ratios counts.
 func TestMeasureListsOverLinks(t *testing.T) {
 	members := []*harness.Member{launchFilled(t, harness.Real), launchFilled(t, harness.Ours)}
@@ -35,7 +35,7 @@ func TestMeasureListsOverLinks(t *testing.T) {
 	for _, link := range clientLinks {
 		var seconds [2][]float64
 		var ratios []float64
-		for round := range harness.EnvInt(t, "COMPAT_ROUNDS", 5) {
+		for round := range harness.Scaled(t, "rounds", 1, 5) {
 			for turn := range members {
 				i := (round + turn) % len(members)
 				seconds[i] = append(seconds[i], meanSeconds(t, members[i], link, round))

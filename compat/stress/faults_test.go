@@ -32,7 +32,7 @@ func TestStress(t *testing.T) {
 	options := Options{Episodes: harness.EnvInt(t, "COMPAT_STRESS_EPISODES", 4),
 		Kind: os.Getenv("COMPAT_STRESS_KIND"), Members: harness.EnvInt(t, "COMPAT_STRESS_MEMBERS", 0),
 		Alone: os.Getenv("COMPAT_STRESS_ALONE") != ""}
-	count := harness.EnvInt(t, "COMPAT_STRESS_COUNT", 1)
+	count := harness.Scaled(t, "seeds", 1, 40)
 	var totals Totals
 	t.Cleanup(func() { totals.Report(t) }) // runs after the parallel subtests
 	if count >= fullBatch && options.Kind == "" && options.Members == 0 {

@@ -26,7 +26,7 @@ import (
 
 const (
 	hostileWriters = 16
-	// The number of writes in one short measurement. A full measurement takes COMPAT_HOSTILE seconds.
+	// The number of writes in one short measurement. A full measurement takes seconds.
 	hostileWrites = 600
 	// The memory growth allowed during any kind of abuse, including the growth caused by the writes.
 	hostileGrowthMax = 192 // MiB
@@ -225,10 +225,10 @@ func latencies(t *testing.T, client *clientv3.Client, kind harness.Kind, seconds
 }
 
 // TestWritesContinueBesideHostileClients abuses a member in several ways. Writes must continue, and memory must stay
-// bounded. With COMPAT_HOSTILE=8 it also measures the write latency for eight seconds, and compares it with an
+// bounded. With COMPAT_SCALE it also measures the write latency for some seconds, and compares it with an
 // undisturbed member and with etcd.
 func TestWritesContinueBesideHostileClients(t *testing.T) {
-	seconds := harness.EnvInt(t, "COMPAT_HOSTILE", 0)
+	seconds := harness.Scaled(t, "seconds", 0, 3)
 	kinds := []harness.Kind{harness.Ours}
 	if seconds > 0 {
 		kinds = append(kinds, harness.Real)

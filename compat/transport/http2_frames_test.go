@@ -180,7 +180,7 @@ func compareSteps(t *testing.T, ways [2]rawhttp2.ClientPort, steps []frameStep) 
 func TestHTTP2FrameSequencesMatchEtcd(t *testing.T) {
 	harness.Parallel(t)
 	seed := harness.Seed(t)
-	connections := harness.EnvInt(t, "COMPAT_FRAME_CONNECTIONS", harness.Size(40, 5_000))
+	connections := harness.Size(40, 5_000)
 	var all [2][]rawhttp2.ClientPort
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		m, ways := rawhttp2.LaunchWithClientPorts(t, kind)

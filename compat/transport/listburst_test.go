@@ -27,12 +27,12 @@ const (
 	burstPatience = 3 * time.Minute
 )
 
-// TestListBurstReleasesResources starts COMPAT_LISTS lists at once. A tenth of the clients stop reading, and a tenth
+// TestListBurstReleasesResources starts thousands of lists at once. A tenth of the clients stop reading, and a tenth
 // cancel. All others must be served while those stall, and the member must then release its threads, descriptors and
 // memory.
 func TestListBurstReleasesResources(t *testing.T) {
 	harness.BesideOthers(t)
-	lists := harness.EnvInt(t, "COMPAT_LISTS", harness.Size(2000, 5000))
+	lists := harness.Size(2000, 5000)
 	for _, flag := range harness.Draw(t, 1, "--memory-limit=0", fmt.Sprintf("--memory-limit=%dMiB", burstMemoryLimit)) {
 		for _, connections := range []int{1, 100} {
 			t.Run(fmt.Sprintf("%s,connections=%d", flag, connections), func(t *testing.T) {

@@ -387,7 +387,7 @@ func TestNativeExitLetsEtcdOpenTheDataDir(t *testing.T) {
 			begun := time.Now()
 			oursUtl(t, true, exitArgs(timed)...)
 			fullRun := time.Since(begun)
-			killed, kills := 0, harness.EnvInt(t, "COMPAT_EXIT_KILLS", 12)
+			killed, kills := 0, 12
 			for i := range kills {
 				dir := filepath.Join(t.TempDir(), "copy")
 				harness.CopyDir(t, m.Dir, dir)

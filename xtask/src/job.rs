@@ -1,5 +1,6 @@
 //! Runs a program, shows what it prints, and counts the tests that it reports.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,9 @@ const TAIL_LINES_MAX: usize = 300;
 /// The text after this marker in an output line is a result, which a proof repeats at its end.
 const EVIDENCE: &str = "evidence: ";
 
+/// The text after this marker is a size that `harness.Scaled` has chosen, such as `kills: 100`.
+const SIZE: &str = "scaled size: ";
+
 /// The test results that cargo, Go and Node.js report.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
@@ -22,6 +26,8 @@ pub(crate) struct Counts {
     pub(crate) skipped: Vec<String>,
     /// The evidence lines that the program printed.
     pub(crate) evidence: Vec<String>,
+    /// The sizes at which the Go tests have run.
+    pub(crate) sizes: BTreeSet<String>,
 }
 
 impl Counts {
@@ -30,6 +36,7 @@ impl Counts {
         self.failed += other.failed;
         self.skipped.extend(other.skipped.iter().cloned());
         self.evidence.extend(other.evidence.iter().cloned());
+        self.sizes.extend(other.sizes.iter().cloned());
     }
 
     /// Parses one line of output. Returns whether the line is shown even in quiet mode.
@@ -38,6 +45,7 @@ impl Counts {
             self.evidence.push(evidence.trim().to_owned());
             return true;
         }
+        self.sizes.extend(line.split_once(SIZE).map(|(_, size)| size.trim().to_owned()));
         let line = line.trim_start();
         // Go succeeds if a build tag or a filter for subtests leaves nothing to run.
         if line.starts_with("ok ") && line.ends_with("[no tests to run]") {

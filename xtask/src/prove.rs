@@ -36,10 +36,12 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let commit = commit(root)?;
     let outcome = run_commands(root, proof.commands, &options);
     if !options.is_trial() {
+        let mut sizes = sizes(proof.commands, &options);
+        sizes.extend(outcome.iter().flat_map(|counts| counts.sizes.clone()));
         let row = table::Row {
             name,
             flags,
-            sizes: sizes(proof.commands, &options),
+            sizes,
             passed_tests: outcome.as_ref().ok().map(|counts| counts.passed),
             commit,
         };
@@ -78,12 +80,14 @@ fn job(root: &Path, line: &Line, options: &Options) -> Result<Job> {
     Ok(job)
 }
 
-/// Describes the numbers that set the size of a run, each by its variable or flag: `kills: 100`.
+/// Describes the numbers that set the size of a run, each by its variable or flag: `seeds: 100`.
+/// The Go tests report their own sizes.
 fn sizes(commands: &[Line], options: &Options) -> Vec<String> {
     let mut sizes = Vec::new();
     for line in commands {
         let arguments = line.words.windows(2).map(|pair| (pair[0], pair[1]));
-        for (name, value) in line.environment.iter().copied().chain(arguments) {
+        let variables = line.environment.iter().copied().filter(|it| it.0 != "COMPAT_SCALE");
+        for (name, value) in variables.chain(arguments) {
             let name = name.trim_start_matches("COMPAT_").trim_start_matches('-');
             let name = name.to_lowercase().replace('_', " ");
             let size = options.number(value).map(|number| format!("{name}: {number}"));
@@ -121,12 +125,16 @@ mod tests {
     fn the_sizes_are_those_of_the_run() {
         let line = Line {
             folder: ".",
-            environment: &[("COMPAT_ROUND_KILLS", "50/2"), ("COMPAT_MIX", "QQE,6QQ/QQQ")],
+            environment: &[
+                ("CRASH_SEEDS", "50/2"),
+                ("COMPAT_SCALE", "100/0"),
+                ("COMPAT_MIX", "QQE,6QQ/QQQ"),
+            ],
             words: &["sim", "--seeds", "SEED+2000/40", "-j", "2"],
             fails: false,
         };
         let options = Options::parse(&["--percent", "10"]).unwrap();
-        assert_eq!(sizes(&[line], &options), ["round kills: 5", "seeds: 200"]);
+        assert_eq!(sizes(&[line], &options), ["crash seeds: 5", "seeds: 200"]);
     }
 
     #[test]

@@ -59,38 +59,16 @@ const PACKAGE: Line = line(".", &[], &["cargo", "xtask", "release", "--relink", 
 /// Builds the published binary, on which performance is measured.
 const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
 
+/// Makes the Go tests follow the size of the run. Each test states its own sizes.
+const SCALE: (&str, &str) = ("COMPAT_SCALE", "100/0");
+
+const DIST_BINARY: (&str, &str) = ("QUORATE_BIN", "../../target/dist/quorate");
+
+/// The variables of most measurements.
+const MEASURED: &[(&str, &str)] = &[DIST_BINARY, SCALE];
+
 /// The data directories are in memory, to exclude pauses of the disk.
-const CROWD: &[(&str, &str)] = &[
-    ("TMPDIR", "/dev/shm"),
-    ("QUORATE_BIN", "../../target/dist/quorate"),
-    ("COMPAT_BEHIND", "50000/2000"),
-    ("COMPAT_STUCK", "1000/50"),
-];
-
-const EXPLORED: &[(&str, &str)] =
-    &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_EXPLORE_KEYS", "10000000/1000000")];
-
-const STALLED: &[(&str, &str)] =
-    &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_STALLED", "5000/500")];
-
-const GROWTH: &[(&str, &str)] = &[
-    ("QUORATE_BIN", "../../target/dist/quorate"),
-    ("COMPAT_DATABASE_MB", "2000/50"),
-    ("COMPAT_SECONDS", "600/20"),
-    ("COMPAT_DELETED_MB", "1000/20"),
-    ("COMPAT_DELETED_KEYS", "2000000/10000"),
-    ("COMPAT_CHURN", "1800/4"),
-    ("COMPAT_LARGE", "10000/8"),
-];
-
-const CHORES: &[(&str, &str)] =
-    &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_KEYS", "10000000/1000000")];
-
-const LARGE: &[(&str, &str)] = &[
-    ("QUORATE_BIN", "../../target/dist/quorate"),
-    ("COMPAT_KEYS", "28000000/1000000"),
-    ("COMPAT_SECONDS", "1200/20"),
-];
+const IN_MEMORY: &[(&str, &str)] = &[("TMPDIR", "/dev/shm"), DIST_BINARY, SCALE];
 
 /// The crash tests, which run a complete member in one process on the simulated disk.
 const CRASH_TESTS: &[&str] =
@@ -160,7 +138,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^(TestCluster34.*|TestCluster35.*|TestPreflightCluster34|TestCtlAPI2|\
                  TestDataDirDowngradesTo35AndBack|TestDataDirOfEtcd38.*|\
                  TestStartsOnDataDirsOfOlderEtcd)$",
-                &[("COMPAT_OLDER_OPS", "3000/100"), ("COMPAT_SEED", "SEED")]
+                &[SCALE, ("COMPAT_SEED", "SEED")]
             ),
             compat!("^TestNoRequestGrowsFasterThanItsJob$", &[("COMPAT_FULL", "")]),
         ],
@@ -174,11 +152,7 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             line(
                 "compat",
-                &[
-                    ("COMPAT_STRESS_SEEDS", "SEED"),
-                    ("COMPAT_STRESS_COUNT", "40/1"),
-                    ("COMPAT_STRESS_EPISODES", "4/4"),
-                ],
+                &[("COMPAT_STRESS_SEEDS", "SEED"), SCALE, ("COMPAT_STRESS_EPISODES", "4/4")],
                 &[
                     "go",
                     "test",
@@ -200,7 +174,7 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             line(
                 "compat",
-                &[("COMPAT_SEED", "SEED"), ("COMPAT_SOAK_MINUTES", "120/2")],
+                &[("COMPAT_SEED", "SEED"), SCALE],
                 &["go", "test", "-v", "-count=1", "-timeout=0", "-tags=soak", "-run", "^TestSoak$"],
             ),
         ],
@@ -216,11 +190,11 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             long!("^TestAzuriteHoldsABackup$", &[]),
             compat!("^TestBackup.*$", &[("COMPAT_SEED", "SEED")]),
-            long!("^TestBackupLongOutage$", &[("COMPAT_BACKUP_OUTAGE", "600/20")]),
+            long!("^TestBackupLongOutage$", &[SCALE]),
             long!("^TestBackupOverhead$", &[]),
-            long!("^TestBackupRestoreSize$", &[("COMPAT_BACKUP_SCALE", "100/5")]),
-            long!("^TestBackupRestoreSize$", &[("COMPAT_BACKUP_SCALE", "1000/10")]),
-            long!("^TestBackupRequestsPerDay$", &[("COMPAT_BACKUP_COUNTED", "610/30")]),
+            long!("^TestBackupRestoreSize$", &[SCALE]),
+            long!("^TestBackupRestoreSize$", &[("COMPAT_SCALE", "1000/0")]),
+            long!("^TestBackupRequestsPerDay$", &[SCALE]),
         ],
     },
     Proof {
@@ -229,10 +203,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 revisions never decrease, and etcd reads the same data from the directory.",
         commands: &[
             BUILD,
-            compat!(
-                "^TestKillUnderLoadLosesNoWrite$",
-                &[("COMPAT_CRASHES", "50/2"), ("COMPAT_SEED", "SEED")]
-            ),
+            compat!("^TestKillUnderLoadLosesNoWrite$", &[SCALE, ("COMPAT_SEED", "SEED")]),
         ],
     },
     Proof {
@@ -243,10 +214,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 syncs turned off, the same test fails.",
         commands: &[
             BUILD,
-            compat!(
-                "^TestRecoveryAfterPowerLoss$",
-                &[("COMPAT_IMAGE_COUNT", "200/4"), ("COMPAT_SEED", "SEED")]
-            ),
+            compat!("^TestRecoveryAfterPowerLoss$", &[SCALE, ("COMPAT_SEED", "SEED")]),
             line(
                 ".",
                 &[("CRASH_SEED", "SEED"), ("CRASH_SEEDS", "500/20"), ("CRASH_EVERY", "1")],
@@ -266,10 +234,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 data directory.",
         commands: &[
             BUILD,
-            compat!(
-                "^TestRandomHistoryMatchesEtcd$",
-                &[("COMPAT_OPS", "20000/500"), ("COMPAT_SEED", "SEED")]
-            ),
+            compat!("^TestRandomHistoryMatchesEtcd$", &[SCALE, ("COMPAT_SEED", "SEED")]),
         ],
     },
     Proof {
@@ -278,51 +243,27 @@ pub(super) const PROOFS: &[Proof] = &[
                 in five alternating rounds. CPU and memory are summed over the members. For mixed \
                 transactions, the rate and the latencies are those of the writes. Also measures \
                 the memory after 200,000 keys were loaded.",
-        commands: &[
-            DIST,
-            long!(
-                "^TestMeasureGoClient$",
-                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_ROUNDS", "5/1")]
-            ),
-        ],
+        commands: &[DIST, long!("^TestMeasureGoClient$", MEASURED)],
     },
     Proof {
         name: "write-path",
         claim: "Measures writes with etcd's Go client beside etcd: the busiest serial thread, \
                 Kubernetes updates on three members with mutual TLS, large puts, and the latency \
                 of writes among large reads at the same offered rate.",
-        commands: &[
-            DIST,
-            long!(
-                "^TestMeasureWritePath$",
-                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_ROUNDS", "5/1")]
-            ),
-        ],
+        commands: &[DIST, long!("^TestMeasureWritePath$", MEASURED)],
     },
     Proof {
         name: "links",
         claim: "A list of 60 MB takes at most 1.2 times as long as with etcd over a link with a \
                 steady delay, with jitter, or with 100 Mbit/s.",
-        commands: &[
-            DIST,
-            long!(
-                "^TestMeasureListsOverLinks$",
-                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_ROUNDS", "5/1")]
-            ),
-        ],
+        commands: &[DIST, long!("^TestMeasureListsOverLinks$", MEASURED)],
     },
     Proof {
         name: "replicas",
         claim: "With 2,000 watchers on a replica, the voters use at most 1.3 times the CPU that \
                 they use without watchers. A stalled replica leaves the p99 of writes within 1.1 \
                 times. Measures the reads of a single voter with and without a replica.",
-        commands: &[
-            DIST,
-            long!(
-                "^TestMeasureReplicas$",
-                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_REPLICA_ROUNDS", "15/1")]
-            ),
-        ],
+        commands: &[DIST, long!("^TestMeasureReplicas$", MEASURED)],
     },
     Proof {
         name: "restarts",
@@ -330,18 +271,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 members, while the leader is stopped or killed. A planned stop of Quorate fails \
                 no request, and no write is applied twice. The table compares five rounds of seven \
                 stops with etcd, and shows the median of the rounds with their range.",
-        commands: &[
-            DIST,
-            long!(
-                "^TestMeasureRestartImpact$",
-                &[
-                    ("QUORATE_BIN", "../../target/dist/quorate"),
-                    ("COMPAT_RESTART_ROUNDS", "5/1"),
-                    ("COMPAT_RESTART_STOPS", "7/2"),
-                    ("COMPAT_PLANNED_STOPS", "100/2"),
-                ]
-            ),
-        ],
+        commands: &[DIST, long!("^TestMeasureRestartImpact$", MEASURED)],
     },
     Proof {
         name: "scale",
@@ -354,77 +284,43 @@ pub(super) const PROOFS: &[Proof] = &[
             compat!(
                 "^(TestMeasureRequestCostByStoreSize|TestMeasureCompactionImpactOnWrites|\
                  TestMassLeaseExpiry)$",
-                &[
-                    ("QUORATE_BIN", "../../target/dist/quorate"),
-                    ("COMPAT_GROWTH", "10000000/100000"),
-                    ("COMPAT_GROWTH_MEMORY", "/dev/shm"),
-                    ("COMPAT_LEASES", "1000000/2000"),
-                ]
+                &[DIST_BINARY, SCALE, ("COMPAT_GROWTH_MEMORY", "/dev/shm"),]
             ),
-            compat!("^TestManyWatchersCatchUp$", CROWD),
-            long!("^TestExploreSpeed$", EXPLORED),
+            compat!("^TestManyWatchersCatchUp$", IN_MEMORY),
+            long!("^TestExploreSpeed$", MEASURED),
         ],
     },
     Proof {
         name: "stalled-watchers",
         claim: "5,000 watchers that stop reading, live or in history, leave a member within a memory \
                 limit of 512 MiB, and lose no event.",
-        commands: &[DIST, compat!("^TestStalledWatchersStayWithinTheMemoryLimit$", STALLED)],
+        commands: &[DIST, compat!("^TestStalledWatchersStayWithinTheMemoryLimit$", MEASURED)],
     },
     Proof {
         name: "kubernetes-reads",
         claim: "No consistent list of a real kube-apiserver misses a preceding write. Measures such \
                 lists, the API server's CPU and the deletion of namespaces beside etcd, as medians \
                 of five rounds. A deletion includes a fixed wait of 5 s in the controller manager.",
-        commands: &[
-            DIST,
-            long!(
-                "^TestMeasureKubernetesReads$",
-                &[
-                    ("QUORATE_BIN", "../../target/dist/quorate"),
-                    ("COMPAT_KUBERNETES_ROUNDS", "5/1")
-                ]
-            ),
-        ],
+        commands: &[DIST, long!("^TestMeasureKubernetesReads$", MEASURED)],
     },
     Proof {
         name: "kine",
         claim: "A real kube-apiserver moves from kine, with SQLite, PostgreSQL and MariaDB, to \
                 three members, and its events to a fourth. All objects are equal, and an old \
                 watch resumes or is told to list again.",
-        commands: &[
-            BUILD,
-            long!("^TestKubernetesLeavesKine$", &[("COMPAT_KINE_OBJECTS", "6000/200")]),
-        ],
+        commands: &[BUILD, long!("^TestKubernetesLeavesKine$", &[SCALE])],
     },
     Proof {
         name: "prefix",
         claim: "`ctl snapshot save --prefix` saves 2 GB of values, ten million small keys, or \
                 200,000 leases within 256 MiB. The restored keys equal the source's.",
-        commands: &[
-            DIST,
-            compat!(
-                "^TestSnapshotPrefixMemoryIsBounded$",
-                &[
-                    ("QUORATE_BIN", "../../target/dist/quorate"),
-                    ("COMPAT_PREFIX_MB", "2000/40"),
-                    ("COMPAT_PREFIX_KEYS", "10000000/50000"),
-                    ("COMPAT_PREFIX_LEASES", "200000/200")
-                ]
-            ),
-        ],
+        commands: &[DIST, compat!("^TestSnapshotPrefixMemoryIsBounded$", MEASURED)],
     },
     Proof {
         name: "restore",
         claim: "With --restore-from, three members serve a 2 GB snapshot in at most half the time \
                 that etcdutl and etcd need, each within 512 MiB of memory.",
-        commands: &[
-            DIST,
-            long!(
-                "^TestRestoreTimeAndMemory$",
-                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_SNAPSHOT_MB", "2000/8")]
-            ),
-        ],
+        commands: &[DIST, long!("^TestRestoreTimeAndMemory$", MEASURED)],
     },
     Proof {
         name: "growth",
@@ -434,11 +330,11 @@ pub(super) const PROOFS: &[Proof] = &[
                 them to a new member.",
         commands: &[
             DIST,
-            long!("^(TestGrowthNewMember|TestGrowthOverwrites|TestGrowthDeletion)$", GROWTH),
+            long!("^(TestGrowthNewMember|TestGrowthOverwrites|TestGrowthDeletion)$", MEASURED),
             compat!(
                 "^(TestDeletionsStayWithinTheMemoryLimit|TestDatabaseSizeLevelsOffUnderSteadyWrites|\
                  TestLargeDatabaseRestartsAndReplicates)$",
-                GROWTH
+                MEASURED
             ),
         ],
     },
@@ -446,13 +342,13 @@ pub(super) const PROOFS: &[Proof] = &[
         name: "chores",
         claim: "On an aged database of 10 million keys, a start, a compaction and a new member stay \
                 within their limits on reads and memory. Times are reported beside etcd's.",
-        commands: &[DIST, long!("^TestMeasureChores$", CHORES)],
+        commands: &[DIST, long!("^TestMeasureChores$", MEASURED)],
     },
     Proof {
         name: "large-member",
         claim: "A member with 25 GB serves the Kubernetes load for 20 minutes with compactions and \
                 no failed request, and loses nothing when it is killed.",
-        commands: &[DIST, long!("^TestLargeMemberUnderLoad$", LARGE)],
+        commands: &[DIST, long!("^TestLargeMemberUnderLoad$", MEASURED)],
     },
     Proof {
         name: "neighbours",
@@ -465,11 +361,7 @@ pub(super) const PROOFS: &[Proof] = &[
             compat!(
                 "^(TestWritesContinueBesideHostileClients|TestRateLimitRejectsOnlyTheNoisyUser|\
                  TestMeasureAuthCost|TestMeasureGrpcProxyCost|TestGrpcProxyManyWatches)$",
-                &[
-                    ("COMPAT_HOSTILE", "3/0"),
-                    ("COMPAT_AUTH_CALLS", "5000/50"),
-                    ("COMPAT_PROXY_CALLS", "10000/50"),
-                ]
+                &[SCALE,]
             ),
         ],
     },
@@ -483,11 +375,7 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             compat!(
                 "^TestLeaderKillsLoseNoWrite$",
-                &[
-                    ("COMPAT_KILLS", "100/3"),
-                    ("COMPAT_MIX", "QQQ,EEE,QQE/QQQ"),
-                    ("COMPAT_SEED", "SEED")
-                ]
+                &[SCALE, ("COMPAT_MIX", "QQQ,EEE,QQE/QQQ"), ("COMPAT_SEED", "SEED")]
             ),
         ],
     },
@@ -503,7 +391,7 @@ pub(super) const PROOFS: &[Proof] = &[
             compat!(
                 "^TestMixedClusterAgreesOnRandomWorkload$",
                 &[
-                    ("COMPAT_CLUSTER_OPS", "20000/900"),
+                    SCALE,
                     ("COMPAT_MIX", "QQQ,QQE,QEE,EQQ,6QQ,66Q,6EQ,Q6E,5QQ,55Q/QQE"),
                     ("COMPAT_SEED", "SEED"),
                 ]
@@ -512,7 +400,7 @@ pub(super) const PROOFS: &[Proof] = &[
             compat!(
                 "^TestMembersJoinUnderLoad$",
                 &[
-                    ("COMPAT_CLUSTER_OPS", "10000/900"),
+                    SCALE,
                     ("COMPAT_MIX", "QQQ,QQE,QEE,EQQ,6QQ,66Q,6EQ,5QQ,5Q5/QQE"),
                     ("COMPAT_SEED", "SEED"),
                 ]
@@ -523,11 +411,7 @@ pub(super) const PROOFS: &[Proof] = &[
             ),
             compat!(
                 "^TestSnapshotInstallSurvivesKill$",
-                &[
-                    ("COMPAT_INSTALL_KILLS", "40/2"),
-                    ("COMPAT_MIX", "QEQ,EEQ,QQQ,6QQ/QEQ"),
-                    ("COMPAT_SEED", "SEED"),
-                ]
+                &[SCALE, ("COMPAT_MIX", "QEQ,EEQ,QQQ,6QQ/QEQ"), ("COMPAT_SEED", "SEED"),]
             ),
         ],
     },
@@ -540,11 +424,7 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             compat!(
                 "^TestRollingMigrationUnderLoad$",
-                &[
-                    ("COMPAT_MIGRATIONS", "10/1"),
-                    ("COMPAT_MIX", "EQE,6Q6,6QE,5Q5,5QE/EQE"),
-                    ("COMPAT_SEED", "SEED"),
-                ]
+                &[SCALE, ("COMPAT_MIX", "EQE,6Q6,6QE,5Q5,5QE/EQE"), ("COMPAT_SEED", "SEED"),]
             ),
             line(".", &[], &["scripts/migrate-live.sh"]),
         ],
@@ -562,7 +442,7 @@ pub(super) const PROOFS: &[Proof] = &[
             // The tests build these releases from git.
             compat!(
                 "^TestRollingMigrationUnderLoad$",
-                &[("COMPAT_MIGRATIONS", "5/1"), ("COMPAT_MIX", "RQR"), ("COMPAT_SEED", "SEED")]
+                &[("COMPAT_SCALE", "50/0"), ("COMPAT_MIX", "RQR"), ("COMPAT_SEED", "SEED")]
             ),
             compat!(
                 "^(TestMixedClusterAgrees.*|TestLaggingMemberCatchesUpBySnapshot)$",
@@ -597,11 +477,7 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             compat!(
                 "^TestMembershipChanges$",
-                &[
-                    ("COMPAT_CHANGES", "30/4"),
-                    ("COMPAT_MIX", "QQQ,QQE,QEE,6QE,5Q5/QQE"),
-                    ("COMPAT_SEED", "SEED"),
-                ]
+                &[SCALE, ("COMPAT_MIX", "QQQ,QQE,QEE,6QE,5Q5/QQE"), ("COMPAT_SEED", "SEED"),]
             ),
             compat!("^TestMembershipChangesInARow$", &[("COMPAT_MIX", "QQQ,QQE,EQE/QQQ")]),
             compat!(
@@ -620,28 +496,13 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             compat!(
                 "^TestLinearizableUnderNetworkFaults$",
-                &[
-                    ("COMPAT_FAULTS", "60/4"),
-                    ("COMPAT_MIX", "QQQ,QQE,QEE,6QQ/QQQ"),
-                    ("COMPAT_SEED", "SEED"),
-                ]
+                &[SCALE, ("COMPAT_MIX", "QQQ,QQE,QEE,6QQ/QQQ"), ("COMPAT_SEED", "SEED"),]
             ),
             compat!(
                 "^TestLinearizableUnderRandomFaultsAndKills$",
-                &[
-                    ("COMPAT_RANDOM_FAULTS", "300/8"),
-                    ("COMPAT_MIX", "QQQ,QQE,QEE,QQQQQ/QQQ"),
-                    ("COMPAT_SEED", "SEED"),
-                ]
+                &[SCALE, ("COMPAT_MIX", "QQQ,QQE,QEE,QQQQQ/QQQ"), ("COMPAT_SEED", "SEED"),]
             ),
-            compat!(
-                "^TestPeer.*$",
-                &[
-                    ("COMPAT_ABUSES", "20/1"),
-                    ("COMPAT_STOPPED_MB", "300/20"),
-                    ("COMPAT_MIX", "QQQ,QQE,EQE/QQE"),
-                ]
-            ),
+            compat!("^TestPeer.*$", &[SCALE, ("COMPAT_MIX", "QQQ,QQE,EQE/QQE"),]),
         ],
     },
     Proof {
@@ -656,23 +517,20 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             compat!(
                 "^TestDataDirHandoverKeepsAllData$//killed=true",
-                &[("COMPAT_ROUNDS_KEYS", "1000000/20000"), ("COMPAT_SEED", "SEED")]
+                &[SCALE, ("COMPAT_SEED", "SEED")]
             ),
             compat!("^TestDataDirHandoverKeepsAllData$//killed=false", &[("COMPAT_SEED", "SEED")]),
             compat!(
                 "^TestDataDirHandoverAfterKillLosesNoWrite$",
-                &[("COMPAT_ROUND_KILLS", "15/3"), ("COMPAT_SEED", "SEED")]
+                &[SCALE, ("COMPAT_SEED", "SEED")]
             ),
             compat!("^TestDataDirDowngradesTo35AndBack$", &[("COMPAT_SEED", "SEED")]),
             compat!(
                 "^TestRollingDowngradeAndUpgradeUnderLoad$",
                 &[("COMPAT_MIX", "QQE,QEE,QQQ/QQE"), ("COMPAT_SEED", "SEED")]
             ),
-            compat!(
-                "^TestSnapshotsRestoreAcrossProducts$",
-                &[("COMPAT_ROUNDS_ALL", "1/0"), ("COMPAT_SEED", "SEED")]
-            ),
-            compat!("^TestRefusedDataDir.*$", &[("COMPAT_ROUNDS_REAL", "1/")]),
+            compat!("^TestSnapshotsRestoreAcrossProducts$", &[("COMPAT_SEED", "SEED")]),
+            compat!("^TestRefusedDataDir.*$", &[]),
         ],
     },
     Proof {
@@ -769,10 +627,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 on Quorate and on etcd. No two holders write, no change is missed silently, no \
                 element is lost, and every live service is listed again. A naive program for each \
                 job is rejected.",
-        commands: &[
-            BUILD,
-            compat!("^TestExamplesSurviveFaults$", &[("COMPAT_EXAMPLE_ROUNDS", "3/1")]),
-        ],
+        commands: &[BUILD, compat!("^TestExamplesSurviveFaults$", &[SCALE])],
     },
     Proof {
         name: "kubernetes-storage",
@@ -803,7 +658,7 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             line(
                 "compat",
-                &[("COMPAT_SEED", "SEED"), ("COMPAT_PROCEDURES", "500/4")],
+                &[("COMPAT_SEED", "SEED"), SCALE],
                 &[
                     "go",
                     "test",
@@ -828,7 +683,7 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             line(
                 "compat",
-                &[("COMPAT_ROBUSTNESS_ROUNDS", "3/1")],
+                &[SCALE],
                 &[
                     "go",
                     "test",
@@ -889,9 +744,9 @@ pub(super) const PROOFS: &[Proof] = &[
                     "^TestDoctor$",
                 ],
             ),
-            long!("^TestDoctorRaisesNoFalseAlarm$", &[("COMPAT_DOCTOR_RUNS", "100/3")]),
-            long!("^TestDoctorPassesAfterRollingRestarts$", &[("COMPAT_DOCTOR_RUNS", "100/3")]),
-            long!("^TestDoctorUnderLoad$", &[("COMPAT_DOCTOR_KEYS", "1000000/10000")]),
+            long!("^TestDoctorRaisesNoFalseAlarm$", &[SCALE]),
+            long!("^TestDoctorPassesAfterRollingRestarts$", &[SCALE]),
+            long!("^TestDoctorUnderLoad$", &[SCALE]),
         ],
     },
     Proof {
