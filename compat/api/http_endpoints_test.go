@@ -92,7 +92,7 @@ func TestHTTPPathsMatchEtcd(t *testing.T) {
 		}
 	}
 	threads := string(httpcall.Ask("GET", debug[harness.Ours].ClientURL()+"/debug/pprof/goroutine").Body)
-	for _, name := range []string{": pump-0\n", ": log\n", ": apply\n", ": lane-0\n"} {
+	for _, name := range []string{": pump-0\n", ": log\n", ": apply\n", ": executor-0\n"} {
 		if !strings.Contains(threads, name) {
 			t.Errorf("no thread %q in\n%s", name, threads)
 		}
@@ -146,7 +146,7 @@ func TestPprofReadsProfiles(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "cpu.pb.gz")
 	for seconds := 5; ; seconds *= 2 {
-		top, missing := sees(first.Body, file, "Type: cpu", "member::threads::pump", "store::", "node::", " pump", " lane-")
+		top, missing := sees(first.Body, file, "Type: cpu", "member::threads::pump", "store::", "node::", " pump", " executor-")
 		if len(missing) == 0 {
 			break
 		}

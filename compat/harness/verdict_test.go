@@ -26,7 +26,7 @@ func TestPanicsAreFoundInLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	ours := []string{
-		`{"level":"error","msg":"panic while serving a request","error":"x","thread":"lane-0"}`,
+		`{"level":"error","msg":"panic while serving a request","error":"x","thread":"executor-0"}`,
 		`{"level":"panic","msg":"x","thread":"apply"}`,
 		"thread 'main' panicked at src/main.rs:1:1:",
 	}

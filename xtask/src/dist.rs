@@ -16,7 +16,7 @@ const FOLDER: &str = "target/dist";
 
 /// Builds both files.
 pub(crate) fn run(root: &Path) -> Result<()> {
-    Job::cargo(&["build", "--locked", "--profile", "dist", "--features", "jemalloc"]).run(root)?;
+    Job::cargo(&["build", "--locked", "--profile", "dist", "--features", "dist"]).run(root)?;
     let folder = root.join(FOLDER);
     // This is a hard link to cargo's own file, which must stay unstripped for the next build.
     let unstripped = folder.join("deps/quorate.whole");

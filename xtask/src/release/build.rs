@@ -32,7 +32,7 @@ pub(super) fn from_source(root: &Path, arch: Arch, profile: &str, epoch: u64) ->
         remapped.each_ref().map(|(from, to)| format!("{flag}={}={to}", from.display()))
     };
     let variable = target.replace('-', "_");
-    let mut words = vec!["rustc", "--locked", "--bin", "quorate", "--features", "jemalloc"];
+    let mut words = vec!["rustc", "--locked", "--bin", "quorate", "--features", "dist"];
     words.extend(["--profile", profile, "--target", &target, "--target-dir", "target", "--"]);
     words.extend(STATIC_LINK);
     Job::cargo(&words)

@@ -29,7 +29,7 @@ pub struct Confirmation {
 
 /// What another member answers when it is asked for the members.
 #[derive(Debug, Clone, Copy)]
-pub struct Witness<'a> {
+pub struct Reply<'a> {
     /// The member that has answered.
     pub id: MemberId,
     /// The index of an entry that it has applied. etcd and Quorate before 1.2 do not tell.
@@ -64,9 +64,9 @@ impl Confirmation {
     }
 
     /// Counts an answer, if it proves that its sender has applied the change.
-    pub fn note(&mut self, witness: Witness<'_>) {
-        let listed = witness.members.iter().find(|member| member.id == self.subject);
-        let shows_change = match witness.applied {
+    pub fn note(&mut self, reply: Reply<'_>) {
+        let listed = reply.members.iter().find(|member| member.id == self.subject);
+        let shows_change = match reply.applied {
             Some(applied) if applied < self.index => false,
             _ if self.is_removal => listed.is_none(),
             Some(_) => true,
@@ -76,10 +76,10 @@ impl Confirmation {
             return;
         }
         if self.is_outdated() {
-            self.members = witness.members.to_vec();
+            self.members = reply.members.to_vec();
             self.quorum = count_voters(self.index, &self.members);
         }
-        self.quorum.record(witness.id, self.index);
+        self.quorum.record(reply.id, self.index);
     }
 
     fn is_outdated(&self) -> bool {
@@ -122,7 +122,7 @@ mod tests {
 
     fn note(count: &mut Confirmation, id: u64, applied: Option<u64>, listed: &[u64]) -> bool {
         let (id, applied) = (MemberId(id), applied.map(LogIndex));
-        count.note(Witness { id, applied, members: &members(listed) });
+        count.note(Reply { id, applied, members: &members(listed) });
         count.is_complete()
     }
 

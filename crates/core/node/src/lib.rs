@@ -59,11 +59,11 @@ mod held;
 mod in_flight;
 mod input;
 pub mod join;
-mod leader;
 mod leadership;
 mod leases;
 pub mod node;
 pub mod origin;
+mod own_proposals;
 mod pause;
 pub mod peers;
 mod publication;
@@ -83,8 +83,8 @@ pub use input::{
     ApplyReceipt, BOUND_PROPOSAL, CommitReceipt, Finder, HealthReport, Input, LeaseRequest,
     LogReceipt, Pending, Ticket, is_lent,
 };
-pub use leader::VERSIONS_INTERVAL;
 pub use leadership::{Cause, Priority};
 pub use node::{Node, NodeConfig, Started};
+pub use own_proposals::VERSIONS_INTERVAL;
 pub use report::{DroppedChange, Progress, RepairStep, Sent, Status};
 pub use state::State;

@@ -67,7 +67,7 @@ pub fn cores() -> usize {
 impl Executors {
     /// Starts `count` executors, but at least one.
     pub fn start(count: usize) -> io::Result<Self> {
-        Self::start_named("lane", count)
+        Self::start_named("executor", count)
     }
 
     /// Like [`Self::start`], with threads named `name-0`, `name-1` and so on.
@@ -147,13 +147,13 @@ mod tests {
         seen.sort();
         assert_eq!(
             seen.iter().flatten().collect::<Vec<_>>(),
-            ["lane-0", "lane-0", "lane-1", "lane-1"]
+            ["executor-0", "executor-0", "executor-1", "executor-1"]
         );
         executors.next().spawn(async move {
             std::future::pending::<()>().await;
             drop(send);
         });
         executors.stop();
-        assert!(receive.recv().is_err(), "the waiting task was dropped with its lane");
+        assert!(receive.recv().is_err(), "the waiting task was dropped with its executor");
     }
 }

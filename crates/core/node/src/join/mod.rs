@@ -47,7 +47,7 @@ use store::Member;
 
 pub use promotion::Promotion;
 
-use crate::start::automatic::{Decision, decide};
+use crate::start::automatic::{Course, decide};
 pub use crate::start::{
     Answer, Content, Failure, Fingerprint, Founders, Membership, Nonce, Record, Request, Settings,
     Staged, Status, Survey, TokenHash, Waiting,
@@ -238,7 +238,7 @@ impl Joiner {
     fn agree_or_join(&mut self, survey: &Survey) -> Result<Step, Waiting> {
         let previous = self.all_empty.take();
         Ok(match decide(&self.record, &self.settings, survey)? {
-            Decision::Agree(founders)
+            Course::Agree(founders)
                 if (previous.as_ref() != Some(&founders) || !survey.is_agreed(&founders))
                     && !is_on(Mutant::FoundAfterOneRound) =>
             {
@@ -252,11 +252,11 @@ impl Joiner {
                 self.record.seen = seen;
                 self.store_before(pause)
             }
-            Decision::Agree(founders) | Decision::Found(founders) => {
+            Course::Agree(founders) | Course::Found(founders) => {
                 self.record.founders = Some(founders);
                 self.store_before(Step::Found)
             }
-            Decision::Join(cluster, mut endpoints) => {
+            Course::Join(cluster, mut endpoints) => {
                 (self.cluster, self.is_quorum_lost) = (cluster, survey.is_quorum_lost(cluster));
                 let endpoint = endpoints.swap_remove(self.failures as usize % endpoints.len());
                 Step::Send(endpoint, Request::List)

@@ -14,8 +14,8 @@ use super::work::{Logging, Shutdown};
 use crate::commits::Stage;
 use crate::held::{Forwarded, HELD_BYTES_MAX, HELD_MAX, Held};
 use crate::in_flight::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX, InFlight};
-use crate::leader::REVOKES_MAX;
 use crate::leases::revoked_by;
+use crate::own_proposals::REVOKES_MAX;
 use crate::reads::{CONTEXTS_MAX, Reads, WAITING_MAX};
 
 impl Node {

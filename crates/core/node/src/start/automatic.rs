@@ -11,7 +11,7 @@ use super::{Content, Founders, Membership, Nonce, Record, Settings, Status, Surv
 
 /// What such a member does, unless it waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Decision {
+pub(crate) enum Course {
     /// It adds itself to this cluster, whose voters serve clients at these URLs.
     Join(ClusterId, Vec<String>),
     /// It founds a cluster with these empty directories, once all of them have seen the same.
@@ -24,10 +24,10 @@ pub(crate) fn decide(
     record: &Record,
     settings: &Settings,
     survey: &Survey,
-) -> Result<Decision, Waiting> {
+) -> Result<Course, Waiting> {
     let Some(own) = record.nonce else { return Err(Waiting::NoAgreement) };
     if let Some(founders) = survey.founders_with(settings, own, record) {
-        return Ok(Decision::Found(founders.clone()));
+        return Ok(Course::Found(founders.clone()));
     }
     survey.check_own_urls(settings, own)?;
     if record.restore.is_some() {
@@ -42,7 +42,7 @@ pub(crate) fn decide(
     if let (Some(nesting), None) = (&settings.nesting, &record.restore) {
         return Err(Waiting::Nested(nesting.clone()));
     }
-    record.check_not_removed(settings).map(|()| Decision::Agree(founders))
+    record.check_not_removed(settings).map(|()| Course::Agree(founders))
 }
 
 impl Survey {
@@ -117,7 +117,7 @@ impl Survey {
         &self,
         settings: &Settings,
         joining: Option<ClusterId>,
-    ) -> Result<Option<Decision>, Waiting> {
+    ) -> Result<Option<Course>, Waiting> {
         let check = |found| self.check_cluster(settings, joining, found);
         let ours: Vec<_> = self.memberships().filter(|found| check(*found).is_ok()).collect();
         let Some(cluster) = ours.first().map(|(_, it)| it.cluster) else {
@@ -135,7 +135,7 @@ impl Survey {
             let is_lost = self.is_quorum_lost(cluster);
             return Err(if is_lost { Waiting::QuorumLost } else { Waiting::NoClientUrls });
         }
-        Ok(Some(Decision::Join(cluster, endpoints.into_iter().collect())))
+        Ok(Some(Course::Join(cluster, endpoints.into_iter().collect())))
     }
 
     /// Returns the nonces of the listed members, if all are empty and have this configuration.

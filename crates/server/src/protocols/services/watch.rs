@@ -6,7 +6,7 @@
 //! 2. Requests are handled even while the client is not reading, so a new watcher starts at the
 //!    time it was requested.
 
-mod permissions;
+mod recheck;
 mod requests;
 mod sending;
 
@@ -127,7 +127,7 @@ impl Watch<'_> {
         let published = self.api.store.hub().published();
         self.send_some(first, access).await?;
         if access(&self.api, self.requests.owner.checked_at()) == Access::Unknown {
-            Box::pin(permissions::recheck(self)).await?;
+            Box::pin(recheck::recheck(self)).await?;
         } else if let Some((_, request)) = self.requests.postponed.take_if(|it| it.0 <= published) {
             self.requests.handle(&mut self.stream.call, &mut self.session, request);
             self.send_some(None, access).await?;
@@ -177,7 +177,7 @@ impl Watch<'_> {
     /// Ends the stream of a member that stops: sends the queued events, and then progress
     /// notifications, from which the client resumes on another member.
     async fn wind_down(&mut self) -> Result<(), Status> {
-        permissions::recheck(self).await?;
+        recheck::recheck(self).await?;
         // Many programs assume that every response has an event. So an unrequested notification
         // only replaces a cancellation, and only for the Go client, which is known to resume after
         // it.

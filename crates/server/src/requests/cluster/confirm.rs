@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base::{ClusterId, MemberId};
 use discovery::peers::readable;
-use node::confirmation::{Confirmation, Witness};
+use node::confirmation::{Confirmation, Reply};
 use node::requests::{Rejected, membership};
 use peer::client::Cluster;
 use store::Member;
@@ -56,7 +56,7 @@ pub(super) async fn confirm(
         if let Some(Cluster { members, applied, .. }) = answer {
             // A URL may lead to another member than the one that has registered it.
             let (id, applied) = applied.map_or((id, None), |(id, index)| (id, Some(index)));
-            count.note(Witness { id, applied, members: &members });
+            count.note(Reply { id, applied, members: &members });
         }
     }
     Ok(count.into_members())

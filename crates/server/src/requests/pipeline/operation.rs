@@ -7,7 +7,7 @@ use grpc::Status;
 use grpc::method::Method;
 use node::requests::Rejected;
 use node::requests::authorization::{Grant, Purpose, Waited};
-use node::requests::plan::{Refusal, Request};
+use node::requests::plan::{Rejection, Request};
 use peer::BoxFuture;
 use process::rejection::{Cause, Fields};
 
@@ -92,7 +92,7 @@ impl Operation {
         let planned = plan(&self.permit.pipeline.0, request);
         let (user, result) = match &planned {
             // As in etcd, a malformed request fails validation before any permission is checked.
-            Err(Refusal::Because(reason)) => (self.permit.presented_user(), Err(reason.clone())),
+            Err(Rejection::Because(reason)) => (self.permit.presented_user(), Err(reason.clone())),
             _ => self.authorize(authority, request).await,
         };
         if let Some(record) = &mut self.record {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use grpc::Status;
 use node::requests::authorization::Purpose;
-use node::requests::plan::{self, Entry, Refusal, Request, Standing, Way};
+use node::requests::plan::{self, Entry, Rejection, Request, Standing, Way};
 use node::requests::reclaim::alarm_request;
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::InternalRaftRequest;
@@ -100,7 +100,7 @@ impl Permit {
 }
 
 /// Validates a request and checks the space quota.
-pub(super) fn plan(api: &Api, request: &dyn Request) -> Result<Way, Refusal> {
+pub(super) fn plan(api: &Api, request: &dyn Request) -> Result<Way, Rejection> {
     plan::plan(request, &Standing { store: &api.store, txn_ops_max: api.options.txn_ops_max })
 }
 
@@ -108,8 +108,8 @@ pub(super) fn plan(api: &Api, request: &dyn Request) -> Result<Way, Refusal> {
 pub(crate) async fn check_plan(api: &Api, request: &dyn Request) -> Result<(), Rejected> {
     match plan(api, request) {
         Ok(_) => Ok(()),
-        Err(Refusal::Because(reason)) => Err(reason),
-        Err(refusal @ Refusal::NoSpace) => {
+        Err(Rejection::Because(reason)) => Err(reason),
+        Err(refusal @ Rejection::NoSpace) => {
             if refusal.raises_alarm(api.member.is_learner()) {
                 // The request is rejected even if raising the alarm fails.
                 drop(api.propose(alarm_request(AlarmAction::Activate, api.member.id())).await);

@@ -5,7 +5,7 @@
 use base::MemberId;
 use node::requests::Rejected;
 use node::requests::authorization::{Decision, Grant, Purpose, Waited};
-use node::requests::plan::{self, Metadata, Refusal, Standing, Way};
+use node::requests::plan::{self, Metadata, Rejection, Standing, Way};
 use node::requests::reclaim::alarm_request;
 use node::{Input, Ticket};
 use prost::Message as _;
@@ -47,7 +47,7 @@ impl World {
         let is_learner = status.is_learner && !is_replica;
         let admitted = plan::admit(request.is_for_learners(), &metadata, is_learner, || true);
         let standing = Standing { store: &store, txn_ops_max: TXN_OPS_MAX };
-        let way = admitted.map_err(Refusal::from).and_then(|()| plan::plan(request, &standing));
+        let way = admitted.map_err(Rejection::from).and_then(|()| plan::plan(request, &standing));
         if way.as_ref().is_err_and(|refusal| refusal.raises_alarm(status.is_learner)) {
             propose(member, alarm_request(AlarmAction::Activate, id), Who::default());
         }

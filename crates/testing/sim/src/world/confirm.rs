@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use base::{MemberId, Moment, RequestId};
-use node::confirmation::{Confirmation, Witness};
+use node::confirmation::{Confirmation, Reply};
 use node::node::request_timeout;
 
 use super::{Event, Failure, World, within};
@@ -58,7 +58,7 @@ impl World {
         let asked = waiting.count.to_ask().map(|voter| voter.id);
         for id in Vec::from_iter(asked.filter(|id| self.answers(by, *id))) {
             let applied = self.member_ref(id).map(|voter| voter.status().applied);
-            waiting.count.note(Witness { id, applied, members: &self.members_of(id) });
+            waiting.count.note(Reply { id, applied, members: &self.members_of(id) });
         }
         let is_complete = waiting.count.is_complete();
         match waiting.request {

@@ -53,14 +53,14 @@ pub enum Way {
 
 /// The reasons why planning rejects a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum Rejection {
     /// The request is rejected with this error.
     Because(Rejected),
     /// The request would exceed the space quota, so a voter must raise the `NOSPACE` alarm.
     NoSpace,
 }
 
-impl Refusal {
+impl Rejection {
     /// Whether the member must propose its `NOSPACE` alarm. The voters' writes do not depend on a
     /// learner's quota.
     pub fn raises_alarm(&self, is_learner: bool) -> bool {
@@ -68,7 +68,7 @@ impl Refusal {
     }
 }
 
-impl From<Rejected> for Refusal {
+impl From<Rejected> for Rejection {
     fn from(reason: Rejected) -> Self {
         Self::Because(reason)
     }
@@ -249,10 +249,10 @@ pub fn admit(
 }
 
 /// Checks the quota, validates the request, and returns how it is answered.
-pub fn plan(request: &dyn Request, standing: &Standing<'_>) -> Result<Way, Refusal> {
+pub fn plan(request: &dyn Request, standing: &Standing<'_>) -> Result<Way, Rejection> {
     let cost = request.cost();
     if cost > 0 && !standing.store.fits_quota(cost) {
-        return Err(Refusal::NoSpace);
+        return Err(Rejection::NoSpace);
     }
     request.check(standing)?;
     Ok(request.way())
