@@ -54,7 +54,7 @@ jobs:
         run: |
           tar --extract --strip-components=1 --directory "$RUNNER_TEMP" \
             --file ../target/release-artifacts/etcd-v*-linux-amd64.tar.gz
-          QUORATE_BIN=$RUNNER_TEMP/quorate go test -timeout=40m -skip='^TestMeasure' ./api ./auth ./cluster ./storage
+          QUORATE_BIN=$RUNNER_TEMP/quorate go test -timeout=40m ./api ./auth ./cluster ./storage
       - uses: actions/upload-artifact@v4
         with:
           name: release

@@ -19,6 +19,7 @@ import (
 	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
 	"quorate/compat/internal/observe"
+	"quorate/compat/internal/restarts"
 )
 
 // slowTestKinds returns the products for a test in which etcd waits for a timeout. Only a full run includes etcd.
@@ -149,7 +150,7 @@ func TestPlannedStopResumesWatchersOfHistory(t *testing.T) {
 func TestPlannedStopBehindTheProxy(t *testing.T) {
 	harness.Parallel(t)
 	stalls := harness.WatchStalls(t)
-	c := launchRestartCluster(t, "QQQ", 0)
+	c := restarts.Launch(t, "QQQ", 0)
 	p := fixture.StartProxy(t, fixture.ServerBinaries(t)[1], harness.Endpoints(c.Members))
 	client := expect.ResultOf(clientv3.New(clientv3.Config{Endpoints: []string{p.Address}, Logger: zap.NewNop()}))(t)
 	defer client.Close()
@@ -162,19 +163,19 @@ func TestPlannedStopBehindTheProxy(t *testing.T) {
 	}
 
 	var revision atomic.Int64
-	stop := repeatInParallel(restartWriters, func() bool {
+	stop := repeatInParallel(restarts.Writers, func() bool {
 		response, err := client.Put(ctx, "other", "")
 		if err != nil {
 			stalls.Timing().Errorf("a write failed: %v", err)
 			return false
 		}
 		revision.Store(response.Header.Revision)
-		time.Sleep(restartPace)
+		time.Sleep(restarts.Pace)
 		return true
 	})
 	defer stop()
 	for _, m := range c.Members {
-		goal := revision.Load() + restartWrites
+		goal := revision.Load() + restarts.ServingWrites
 		expect.Eventually(t, "writes succeed", func() bool { return revision.Load() >= goal })
 		// Only a watcher that has resumed on the proxy's current member is safe from the compaction.
 		expect.Eventually(t, "the watchers have resumed", func() bool {
@@ -230,7 +231,7 @@ func TestPlannedStopLetsALockWaiterFinish(t *testing.T) {
 func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
 	harness.Parallel(t)
 	const calls = 300
-	c := launchRestartCluster(t, "QQQ", 0)
+	c := restarts.Launch(t, "QQQ", 0)
 	leader := c.WaitLeader()
 	others := c.ClientOf(c.Others(leader)...)
 	locks := v3lockpb.NewLockClient(expect.ResultOf(leader.Plain())(t))
@@ -260,11 +261,11 @@ func TestPlannedStopFailsNoLeaseRequest(t *testing.T) {
 	harness.Parallel(t)
 	stalls := harness.WatchStalls(t)
 	// The links are delayed, so that forwarded requests are in flight at the stop.
-	c := launchRestartCluster(t, "QQQ", 5*time.Millisecond)
+	c := restarts.Launch(t, "QQQ", 5*time.Millisecond)
 	client := c.Client()
 	lease := expect.ResultOf(client.Grant(t.Context(), 60))(t).ID
 	renewAndQuery := func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), restartTimeout)
+		ctx, cancel := context.WithTimeout(t.Context(), restarts.Timeout)
 		defer cancel()
 		if _, err := client.KeepAliveOnce(ctx, lease); err != nil {
 			return err

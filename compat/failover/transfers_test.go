@@ -11,6 +11,7 @@ import (
 	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
 	"quorate/compat/internal/measure"
+	"quorate/compat/internal/restarts"
 )
 
 // neverCampaigns gives a member an election timeout that does not pass during a test. It still accepts a transfer.
@@ -104,25 +105,25 @@ func TestRemovedLeaderTransfersFirst(t *testing.T) {
 		t.Run("asked at the "+role, func(t *testing.T) {
 			harness.Parallel(t)
 			// The long election timeout keeps the leader in place when a busy machine delays its heartbeats.
-			c := &restartCluster{Cluster: harness.LaunchCluster(t, false, clusters.Mix("QQQ").Kinds(),
+			c := &restarts.Cluster{Cluster: harness.LaunchCluster(t, false, clusters.Mix("QQQ").Kinds(),
 				"--election-timeout=3000", "--strict-reconfig-check=false")}
 			leader, others := c.Members[0], c.Members[1:]
 			c.MoveLeader(leader)
-			l := c.startLoad(t, others, restartTimeout)
+			l := c.StartLoad(t, others, restarts.Timeout)
 			term := expect.ResultOf(leader.Status())(t).RaftTerm
 
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			removal := expect.ResultOf(c.ClientOf(c.Members[position]).MemberRemove(ctx, c.MustID(leader)))(t)
 			expect.Eventually(t, "the removed member exits", func() bool { return !leader.Running() })
-			l.awaitWrites(t)
-			l.end()
-			result := l.wait()
-			result.expectNoFailures(t)
-			c.checkWrites(t)
+			l.AwaitWrites(t)
+			l.End()
+			result := l.Wait()
+			result.ExpectNoFailures(t)
+			c.CheckWrites(t)
 			removedIn, now := removal.Header.RaftTerm, expect.ResultOf(others[0].Status())(t).RaftTerm
 			if removedIn != term+1 || now != term+1 {
-				harness.TimingIf(t, removedIn > term && result.pause >= harness.ElectionTimeout).
+				harness.TimingIf(t, removedIn > term && result.Pause >= harness.ElectionTimeout).
 					Errorf("the leader of term %d was removed in term %d, and the term is now %d", term, removedIn, now)
 			}
 		})

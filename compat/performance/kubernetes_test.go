@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	prefix  = "/registry/objects/"
-	objects = 1024
-	writers = 128
+	objectsPrefix = "/registry/objects/"
+	objects       = 1024
+	writers       = 128
 )
 
 // serialThreads are the threads on the write path that a Quorate member has only once.
@@ -84,7 +84,7 @@ func updateObjects(c *cluster, watchers, size, passes int) (result cost, sorted 
 	var watching sync.WaitGroup
 	c.t.Cleanup(watching.Wait)
 	for i := range watchers {
-		responses := c.client(i).Watch(c.ctx, prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(),
+		responses := c.client(i).Watch(c.ctx, objectsPrefix, clientv3.WithPrefix(), clientv3.WithPrevKV(),
 			clientv3.WithProgressNotify(), clientv3.WithRev(slices.Max(revisions)+1))
 		watching.Go(func() {
 			missing := objects * passes
@@ -109,7 +109,7 @@ func writeObjects(c *cluster, revisions []int64, value string, passes int) []tim
 	measure.Concurrently(c.t, writers, writers, func(writer int) error {
 		for i := writer - 1; i < len(latencies); i += writers {
 			object, begun := i%objects, time.Now()
-			key := fmt.Sprintf("%sdefault/object-%07d", prefix, object)
+			key := fmt.Sprintf("%sdefault/object-%07d", objectsPrefix, object)
 			response, err := c.client(writer).Txn(c.ctx).
 				If(clientv3.Compare(clientv3.ModRevision(key), "=", revisions[object])).
 				Then(clientv3.OpPut(key, value)).Else(clientv3.OpGet(key)).Commit()

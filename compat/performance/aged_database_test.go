@@ -1,7 +1,6 @@
 //go:build soak
 
-// Package scale measures the housekeeping of large, aged databases.
-package scale
+package performance
 
 import (
 	"fmt"
@@ -35,8 +34,6 @@ const (
 )
 
 var value = strings.Repeat("0123456789", 69)
-
-func TestMain(m *testing.M) { harness.Main(m) }
 
 // key returns a key of 50 bytes. Consecutive numbers are far apart in the order of keys.
 func key(i int) string {

@@ -1,4 +1,6 @@
-package proxies
+//go:build soak
+
+package performance
 
 import (
 	"context"

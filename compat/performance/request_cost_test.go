@@ -1,4 +1,6 @@
-package storage
+//go:build soak
+
+package performance
 
 import (
 	"context"

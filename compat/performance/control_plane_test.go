@@ -1,6 +1,6 @@
 //go:build soak
 
-package controlplane
+package performance
 
 import (
 	"encoding/json"
