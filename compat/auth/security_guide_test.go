@@ -183,6 +183,7 @@ func (g *securityGuide) expectRenewal(steps func()) {
 
 // expectAcceptedByOtherTools uses the files with etcdctl, curl, and the strict modes of OpenSSL and Python.
 func (g *securityGuide) expectAcceptedByOtherTools() {
+	harness.Need(g.t, "curl", "openssl", "python3")
 	verify := "openssl verify -x509_strict -auth_level 2 -CAfile certs/ca.crt "
 	g.run("etcdctl user list",
 		verify+"-purpose sslserver -verify_ip 127.0.0.1 certs/members/*/member.crt",

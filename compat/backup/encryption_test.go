@@ -17,6 +17,7 @@ import (
 
 func runAge(t *testing.T, input []byte, program string, args ...string) string {
 	t.Helper()
+	harness.Need(t, program)
 	var stderr bytes.Buffer
 	cmd := exec.Command(program, args...)
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), &stderr

@@ -46,9 +46,7 @@ func check(t *testing.T, err error) {
 
 // launchCounted starts a member under valgrind.
 func launchCounted(t *testing.T, flags ...string) (*harness.Member, *counter) {
-	if _, err := exec.LookPath("valgrind"); err != nil {
-		t.Skip("valgrind is not installed")
-	}
+	harness.Need(t, "valgrind")
 	tools, err := harness.LoadTools()
 	check(t, err)
 	// A process cannot raise its limit of descriptors under valgrind. Go passes its own on only after an explicit call.

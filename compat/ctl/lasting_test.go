@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -139,9 +138,7 @@ func TestCtlLockStopsItsProgram(t *testing.T) {
 		exits(t, guarded(t, m.Endpoint(), "600", "sleep 600 & exit 7"), 7, "Error: exit status 7")
 	})
 	t.Run("the program reads the terminal", func(t *testing.T) {
-		if _, err := exec.LookPath("tmux"); err != nil {
-			t.Skip("needs tmux")
-		}
+		harness.Need(t, "tmux")
 		harness.Parallel(t)
 		line := fixture.OwnTools(t).Ours + " ctl --endpoints=" + m.Endpoint() +
 			` lock terminal --stop-on-loss -- sh -c 'echo name:; read name </dev/tty; echo hello $name'`

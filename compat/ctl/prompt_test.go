@@ -35,9 +35,7 @@ func (s terminal) signal(name string) {
 func TestCtlPromptSignals(t *testing.T) {
 	harness.Parallel(t)
 	tools := fixture.OwnTools(t)
-	if _, err := exec.LookPath("tmux"); err != nil {
-		t.Skip("needs tmux")
-	}
+	harness.Need(t, "tmux")
 	m := harness.Launch(t, harness.Ours)
 	client := m.Client()
 	t.Cleanup(func() { _ = client.Close() })

@@ -77,9 +77,7 @@ func TestCtlTerminal(t *testing.T) {
 	if fixture.RealTwice() {
 		t.Skip("needs quorate's own ctl")
 	}
-	if _, err := exec.LookPath("tmux"); err != nil {
-		t.Skip("needs tmux")
-	}
+	harness.Need(t, "tmux")
 	tools, err := harness.LoadTools()
 	if err != nil {
 		t.Fatal(err)

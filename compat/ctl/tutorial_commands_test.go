@@ -98,6 +98,7 @@ etcdctl get x`, `FAILURE\n\nOK\nx\n1\n$`},
 
 // TestTutorialCommandsWork runs the commands of each tutorial in order.
 func TestTutorialCommandsWork(t *testing.T) {
+	harness.Need(t, "curl")
 	harness.Parallel(t)
 	m := harness.Launch(t, harness.Ours, "--enable-v2")
 	dir := t.TempDir()

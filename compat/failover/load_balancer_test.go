@@ -44,6 +44,7 @@ var balancerSetups = []balancerSetup{
 // on the page into those of the test.
 func (b balancerSetup) start(t *testing.T, members *strings.Replacer) string {
 	t.Helper()
+	harness.Need(t, b.program)
 	page := expect.ResultOf(os.ReadFile(filepath.Join(harness.Root(), "../docs/tasks/load-balancers.md")))(t)
 	_, config, _ := strings.Cut(string(page), "```"+b.program+"\n")
 	config, _, _ = strings.Cut(config, "```")

@@ -116,10 +116,8 @@ func (s *s3Server) newBucket(t testing.TB, name string) *Bucket {
 func mustStartS3(t testing.TB, parent string, wrapper ...string) *s3Server {
 	t.Helper()
 	useS3Credentials()
-	program, err := exec.LookPath("minio")
-	if err != nil {
-		t.Fatalf("the backup tests need minio (conda-forge's minio-server) in the PATH: %v", err)
-	}
+	Need(t, "minio")
+	const program = "minio"
 	dir, err := os.MkdirTemp(parent, "minio")
 	if err != nil {
 		t.Fatal(err)

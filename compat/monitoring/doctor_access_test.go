@@ -79,6 +79,7 @@ func doctorCommonName(d *doctorCase) {
 	d.follow(d.allFind("no-space", `"/app/"`, "never been compacted"))
 	localConsole(d.t, d.flags...).post("v3/kv/put", `{"key":"YQ=="}`).expect(d.t, 200)
 
+	harness.Need(d.t, "curl")
 	for user, isServed := range map[string]bool{"proxy": true, "root": d.kind == harness.Ours} {
 		login := append(d.certFlags(user), "-sS", "--noproxy", "*", url+"/v3/auth/authenticate", "-d", `{"name":"root","password":"pw"}`)
 		if out := expect.ResultOf(d.command("curl", login...).Output())(d.t); strings.Contains(string(out), `"token"`) != isServed {

@@ -88,6 +88,7 @@ func resolverCases() []resolverCase {
 // TestResolverMatchesGo checks that Quorate connects to the same address as Go's resolver, for common forms of
 // resolv.conf and hosts. The test runs itself again in new namespaces, and from there once for each of Go's lookups.
 func TestResolverMatchesGo(t *testing.T) {
+	harness.Need(t, "ip")
 	if address := os.Getenv("RESOLVER_DIAL"); address != "" {
 		fmt.Println(reachedAddress(address))
 	} else if binary := os.Getenv("RESOLVER_BINARY"); binary != "" {

@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 
 use self::background::Background;
+pub(crate) use self::comparison::run_chosen as run_go_tests;
 use crate::job::{Counts, Job, cargo};
 use crate::{count, test_build};
 
@@ -31,8 +32,18 @@ enum Outcome {
     /// The step passed, with these test counts.
     Done(Counts),
     /// The step could not run on this machine, for this reason.
-    Skipped(&'static str),
+    Skipped(String),
 }
+
+/// Ends a step as skipped if one of the programs is missing.
+macro_rules! need {
+    ($programs:expr) => {
+        if let Some(reason) = $crate::tools::missing(&$programs) {
+            return Ok(Outcome::Skipped(reason));
+        }
+    };
+}
+use need;
 
 type Step<'a> = (&'static str, &'a dyn Fn(&Path) -> Result<Outcome>);
 
@@ -84,7 +95,7 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
     let release_builds = Background::new(root.join("target/release-builds.log"));
     let web_builds = Background::new(root.join("target/web-builds.log"));
     let lint = Background::new(root.join("target/lint.log"));
-    if includes("compat") && has_go(root) {
+    if includes("compat") && crate::tools::missing(&["go"]).is_none() {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
     let steps: [Step<'_>; 17] = [
@@ -161,10 +172,15 @@ fn run_steps(root: &Path, steps: &[Step<'_>]) -> Result<()> {
     }
 }
 
+/// Whether this value of the variable `CI` is true.
+fn is_ci(ci: Option<&str>) -> bool {
+    !matches!(ci, None | Some("" | "false" | "0"))
+}
+
 /// Turns a skipped step into a failure if `ci`, the value of the variable `CI`, is true.
 fn forbid_skip(outcome: Outcome, ci: Option<&str>) -> Result<Outcome> {
     match outcome {
-        Outcome::Skipped(why) if !matches!(ci, None | Some("" | "false" | "0")) => {
+        Outcome::Skipped(why) if is_ci(ci) => {
             bail!("{why}, and CI does not skip steps")
         }
         outcome => Ok(outcome),
@@ -224,9 +240,10 @@ fn fuzz(root: &Path) -> Result<Outcome> {
 
 /// The targets of `cargo xtask fuzz`, without its instrumented build.
 fn fuzz_sockets(root: &Path) -> Result<Outcome> {
+    need!(["ip"]);
     if !crate::fuzz::can_isolate(root) {
         return Ok(Outcome::Skipped(
-            "crates/testing/fuzz-sockets/isolated cannot create a network namespace",
+            "crates/testing/fuzz-sockets/isolated cannot create a network namespace".into(),
         ));
     }
     Ok(Outcome::Done(crate::fuzz::replay(root)?))
@@ -276,15 +293,12 @@ fn search(root: &Path) -> Result<Outcome> {
 
 /// Fails if the instruction count of a hot path has risen well above the recorded count.
 fn count_instructions(root: &Path) -> Result<Outcome> {
+    need!(["valgrind"]);
     if let Some(obstacle) = count::obstacle(root)? {
-        return Ok(Outcome::Skipped(obstacle));
+        return Ok(Outcome::Skipped(obstacle.to_owned()));
     }
     count::run(root)?;
     Ok(Outcome::Done(Counts::default()))
-}
-
-fn has_go(root: &Path) -> bool {
-    Job::new("go", &["version"]).is_possible(root)
 }
 
 /// Starts the lint steps at the lowest priority, and runs the comparison with etcd.
@@ -295,9 +309,7 @@ fn compat(root: &Path, go_builds: &Background, lint: Option<&Background>) -> Res
         let program = std::env::current_exe()?;
         lint.start(root.to_owned(), vec![Job::new(&program.to_string_lossy(), &["lint"])])?;
     }
-    if !has_go(root) {
-        return Ok(Outcome::Skipped("Go is not installed"));
-    }
+    need!(["go"]);
     go_builds.wait()?;
     Ok(Outcome::Done(comparison::run(root)?))
 }
@@ -305,11 +317,9 @@ fn compat(root: &Path, go_builds: &Background, lint: Option<&Background>) -> Res
 /// Runs the quick tests of etcd's own suites. They have timeouts of a few seconds that we cannot
 /// change, so they do not run beside the comparisons.
 fn etcd_suites(root: &Path) -> Result<Outcome> {
-    if !has_go(root) {
-        return Ok(Outcome::Skipped("Go is not installed"));
-    }
+    need!(["go", "ip"]);
     if !crate::fuzz::can_isolate(root) {
-        return Ok(Outcome::Skipped("no network namespace can be created"));
+        return Ok(Outcome::Skipped("no network namespace can be created".into()));
     }
     Ok(Outcome::Done(comparison::run_alone(root, "^(TestEtcdSuiteCommon|TestEtcdSuiteE2E)$")?))
 }
@@ -320,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_step_may_be_skipped_only_outside_ci() {
-        let skipped = |ci| forbid_skip(Outcome::Skipped("Go is not installed"), ci).is_ok();
+        let skipped = |ci| forbid_skip(Outcome::Skipped("Go is not installed".into()), ci).is_ok();
         assert_eq!(
             [None, Some(""), Some("false"), Some("0"), Some("true"), Some("1")].map(skipped),
             [true, true, true, true, false, false]

@@ -7,6 +7,26 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
+/// A test function.
+pub(crate) struct Test {
+    /// The file, below `compat/`.
+    pub(crate) path: String,
+    pub(crate) name: String,
+    has_build_tag: bool,
+}
+
+impl Test {
+    /// The test's package, as an argument for `go test`.
+    pub(crate) fn package(&self) -> String {
+        format!("./{}", self.path.split('/').next().unwrap_or_default())
+    }
+}
+
+/// Lists the tests that need no build tag.
+pub(crate) fn untagged(root: &Path) -> Result<Vec<Test>> {
+    Ok(Vec::from_iter(list(root)?.into_iter().filter(|test| !test.has_build_tag)))
+}
+
 /// Returns the packages with the tests that `pattern` selects, as arguments for `go test`. The
 /// pattern has the form `^TestA$` or `^(TestA|TestPrefix.*)$`, and a subtest filter may follow.
 /// Fails if one of its alternatives matches no test.
@@ -18,15 +38,15 @@ pub(crate) fn packages(root: &Path, pattern: &str) -> Result<Vec<String>> {
         let matches = |name: &str| {
             wanted.strip_suffix(".*").map_or(name == wanted, |prefix| name.starts_with(prefix))
         };
-        let found = Vec::from_iter(tests.iter().filter(|(_, name)| matches(name)));
+        let found = Vec::from_iter(tests.iter().filter(|test| matches(&test.name)));
         ensure!(!found.is_empty(), "no test in compat/ matches `{wanted}`");
-        packages.extend(found.iter().map(|(package, _)| format!("./{package}")));
+        packages.extend(found.iter().map(|test| test.package()));
     }
     Ok(Vec::from_iter(packages))
 }
 
-/// Lists each test with its package, except for the tests of release artifacts.
-fn list(root: &Path) -> Result<Vec<(String, String)>> {
+/// Lists the tests, except for those of release artifacts.
+fn list(root: &Path) -> Result<Vec<Test>> {
     let mut tests = Vec::new();
     for directory in std::fs::read_dir(root.join("compat"))? {
         let directory = directory?;
@@ -37,12 +57,18 @@ fn list(root: &Path) -> Result<Vec<(String, String)>> {
             continue;
         }
         for file in std::fs::read_dir(directory.path())? {
-            let path = file?.path();
-            if path.to_string_lossy().ends_with("_test.go") {
-                let source = std::fs::read_to_string(path)?;
+            let file = file?;
+            let path = format!("{package}/{}", file.file_name().to_string_lossy());
+            if path.ends_with("_test.go") {
+                let source = std::fs::read_to_string(file.path())?;
+                let has_build_tag = source.starts_with("//go:build");
                 let functions = source.lines().filter_map(|line| line.strip_prefix("func "));
                 let names = functions.filter_map(|rest| rest.split_once("(t *testing.T)"));
-                tests.extend(names.map(|(name, _)| (package.clone(), name.to_owned())));
+                tests.extend(names.map(|(name, _)| Test {
+                    path: path.clone(),
+                    name: name.to_owned(),
+                    has_build_tag,
+                }));
             }
         }
     }

@@ -162,6 +162,14 @@ impl Job {
         command.status().is_ok_and(|status| status.success())
     }
 
+    /// Runs the program, and returns its standard output. Its errors are shown.
+    pub(crate) fn output(&self, directory: &Path) -> Result<String> {
+        let mut command = self.command(directory);
+        let output = command.stderr(Stdio::inherit()).output().with_context(|| self.shown())?;
+        ensure!(output.status.success(), "`{}`: {}", self.shown(), output.status);
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
     /// Starts the program with all of its output going to `log`.
     pub(crate) fn spawn(&self, directory: &Path, log: &File) -> Result<Child> {
         let mut command = self.command(directory);

@@ -15,8 +15,10 @@ mod job;
 mod jsontable;
 mod prove;
 mod release;
+mod subject;
 mod test_build;
 mod tidy;
+mod tools;
 mod upstream;
 
 use std::path::{Path, PathBuf};
@@ -26,6 +28,8 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "usage: cargo xtask TASK
   test [ARGUMENTS]     run `cargo test --workspace`, reusing the libraries of the release build
+  test SUBJECT [--rust]  build incrementally, and run the Rust and Go tests of one subject
+  subjects             list the subjects
   ci [PART]            run all checks that a change must pass, or a part: source, rust, etcd, lint
   lint                 run the checks that only read the source: format, clippy, docs, licences
   tidy                 check the project's own style rules
@@ -75,6 +79,15 @@ fn run(words: &[&str]) -> Result<()> {
         ["ci"] => ci::run(&root(), None),
         ["lint"] | ["ci", "lint"] => ci::run_lint(&root()),
         ["ci", part] => ci::run(&root(), Some(part)),
+        ["subjects"] => {
+            for (name, words) in subject::SUBJECTS {
+                println!("{name:12} {}", words.join(", "));
+            }
+            Ok(())
+        }
+        ["test", name] | ["test", name, "--rust"] if let Some(chosen) = subject::words(name) => {
+            subject::run(&root(), chosen, words.len() > 2)
+        }
         ["test", words @ ..] => test_build::cargo(&root(), "test", words)?.run(&root()).map(drop),
         ["tidy"] => tidy::run(&root()),
         ["cluster"] => cluster::run(&root(), "3"),

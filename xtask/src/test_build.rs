@@ -6,7 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use serde_json::Value;
 
 use crate::job::Job;
 
@@ -20,37 +21,85 @@ pub(crate) fn examples(root: &Path) -> PathBuf {
     target(root).join("release/examples")
 }
 
+/// The settings of Quorate's own crates in a build of tests.
+const TESTED: &str = "opt-level = 0, debug-assertions = true, overflow-checks = true";
+
+/// These settings make a first build slower, and a build after a small change much faster.
+const INCREMENTAL: &str = "incremental = true, codegen-units = 256";
+
 /// A job that runs a cargo command, such as `test` or `clippy`, on the entire workspace.
 pub(crate) fn cargo(root: &Path, command: &str, words: &[&str]) -> Result<Job> {
-    let mut names = vec!["quorate".to_owned(), "xtask".to_owned()];
-    add_crates(&root.join("crates"), &mut names)?;
+    job(root, &target(root), TESTED, &[&[command, "--workspace"], words].concat())
+}
+
+/// Builds the tests of the packages, and returns each program with the folder of its package.
+pub(crate) fn incremental_tests(
+    root: &Path,
+    packages: &[String],
+) -> Result<Vec<(String, PathBuf)>> {
+    // With the package `quorate`, the dependencies have the features of the release build.
+    let words =
+        ["test", "--no-run", "--tests", "--message-format=json-render-diagnostics", "-p=quorate"];
+    let job =
+        job(root, &root.join("target/subject-tests"), &format!("{TESTED}, {INCREMENTAL}"), &words)?;
+    let output =
+        job.args(packages.iter().map(|name| format!("-p={name}")).collect()).output(root)?;
+    let mut programs = Vec::new();
+    for line in output.lines() {
+        let message: Value = serde_json::from_str(line)?;
+        if let Some(program) = message["executable"].as_str()
+            && message["profile"]["test"] == true
+        {
+            let manifest = message["manifest_path"].as_str().context("cargo names no manifest")?;
+            programs.push((
+                program.to_owned(),
+                Path::new(manifest).with_file_name("").components().collect(),
+            ));
+        }
+    }
+    programs.sort();
+    Ok(programs)
+}
+
+/// Builds an optimized `quorate`, and returns its path.
+pub(crate) fn incremental_binary(root: &Path) -> Result<PathBuf> {
+    let target = root.join("target/subject-binary");
+    job(root, &target, INCREMENTAL, &["build"])?.run(root)?;
+    Ok(target.join("release/quorate"))
+}
+
+/// A cargo job that gives our crates the `values`, and puts its programs into `target`.
+fn job(root: &Path, target: &Path, values: &str, words: &[&str]) -> Result<Job> {
     let mut settings = "[profile.release.package]\n".to_owned();
-    for name in names {
-        let values = "opt-level = 0, debug-assertions = true, overflow-checks = true";
+    let names = crates(root)?.into_iter().map(|(name, _)| name);
+    for name in names.chain(["quorate", "xtask"].map(str::to_owned)) {
         settings += &format!("\"{name}\" = {{ {values} }}\n");
     }
-    let (target, file) = (target(root), target(root).join("profile.toml"));
+    let file = target.join("profile.toml");
     // Another cargo may be reading the file.
     if std::fs::read_to_string(&file).ok().as_ref() != Some(&settings) {
-        std::fs::create_dir_all(&target)?;
+        std::fs::create_dir_all(target)?;
         std::fs::write(&file, settings)?;
     }
     let shared = std::env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);
     let (target, file) = (target.to_string_lossy(), file.to_string_lossy());
-    let flags = [command, "--workspace", "--release", "--target-dir", &target, "--config", &file];
-    let job = Job::cargo(&[&flags, words].concat());
+    let flags = ["--release", "--target-dir", &target, "--config", &file];
+    let job = Job::cargo(&[&words[..1], &flags, &words[1..]].concat());
     Ok(job.env("CARGO_BUILD_BUILD_DIR", &shared.to_string_lossy()))
 }
 
-/// Adds the names of all crates below `folder`.
-fn add_crates(folder: &Path, names: &mut Vec<String>) -> Result<()> {
-    for entry in folder.read_dir()? {
-        let entry = entry?;
-        if entry.path().join("Cargo.toml").exists() {
-            names.push(entry.file_name().to_string_lossy().into_owned());
-        } else if entry.path().is_dir() {
-            add_crates(&entry.path(), names)?;
+/// The name and the folder of each crate below `crates/`.
+pub(crate) fn crates(root: &Path) -> Result<Vec<(String, PathBuf)>> {
+    let (mut crates, mut folders) = (Vec::new(), vec![root.join("crates")]);
+    while let Some(folder) = folders.pop() {
+        for entry in folder.read_dir()? {
+            let entry = entry?;
+            if entry.path().join("Cargo.toml").exists() {
+                crates.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
+            } else if entry.path().is_dir() {
+                folders.push(entry.path());
+            }
         }
     }
-    Ok(())
+    Ok(crates)
 }

@@ -7,16 +7,13 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::{Outcome, packaging};
-use crate::job::Job;
+use super::{Outcome, need, packaging};
 use crate::release;
 
 pub(super) fn run(root: &Path) -> Result<Outcome> {
-    if !Job::new("helm", &["version"]).is_possible(root) {
-        return Ok(Outcome::Skipped("Helm is not installed"));
-    }
+    need!(["go", "helm"]);
     if !root.join(release::ARTIFACTS).exists() {
-        return Ok(Outcome::Skipped("the packaging step has made no archive"));
+        return Ok(Outcome::Skipped("the packaging step has made no archive".into()));
     }
     Ok(Outcome::Done(packaging::test_artifacts(root, "chart")?))
 }

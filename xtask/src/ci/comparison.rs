@@ -7,14 +7,15 @@
 //!
 //! *Contract.* `compat/harness/timing.go`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 
-use crate::go_tests;
+use crate::go_tests::{self, Test};
 use crate::job::{Counts, Job};
+use crate::tools::MISSING_MARK;
 
 /// How long one run of `go test` may take.
 const TIMEOUT: &str = "-timeout=20m";
@@ -26,10 +27,10 @@ const PARALLEL: [&str; 2] = ["-p=4", "-parallel=12"];
 /// All packages, beginning with those that have a test that waits for a minute.
 const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
 
-/// What only the proofs run: measurements without a threshold, and, every night, the table of costs
-/// and the slow tests that concern only other releases of etcd. etcd's suites and the examples
-/// have their own steps, through [`run_alone`].
-const SKIP: &str = "-skip=^Test(Measure|NoRequestGrows|Cluster3[45]|PreflightCluster34|EtcdSuite|\
+/// What only the proofs run, every night: the table of costs, and the slow tests that concern only
+/// other releases of etcd. etcd's suites and the examples have their own steps, through
+/// [`run_alone`].
+const SKIP: &str = "-skip=^Test(NoRequestGrows|Cluster3[45]|PreflightCluster34|EtcdSuite|\
                     DataDirDowngradesTo35|DataDirOfEtcd38|StartsOnDataDirsOfOlderEtcd|CtlAPI2$|\
                     ExamplesSurviveFaults)";
 
@@ -90,25 +91,52 @@ pub(super) fn preparation(root: &Path) -> Vec<Job> {
 
 /// Runs all comparisons.
 pub(super) fn run(root: &Path) -> Result<Counts> {
+    let examples = crate::test_build::examples(root);
+    let prepared =
+        [("COMPAT_RUST_EXAMPLES", &*examples.to_string_lossy()), ("COMPAT_PREPARED", "1")];
+    compare(root, &root.join("target/release/quorate"), &prepared, &PACKAGES)
+}
+
+/// Runs those of the `tests` that [`run`] would run, on this binary.
+pub(crate) fn run_chosen(root: &Path, binary: &Path, tests: &[Test]) -> Result<Counts> {
+    let names = Vec::from_iter(tests.iter().map(|test| test.name.as_str())).join("|");
+    let mut words = Vec::from_iter(BTreeSet::from_iter(tests.iter().map(Test::package)));
+    // That folder is a Go module of its own.
+    words.retain(|package| package != "./envtest");
+    words.insert(0, format!("-run=^({names})$"));
+    compare(root, binary, &[], &Vec::from_iter(words.iter().map(String::as_str)))
+}
+
+fn compare(
+    root: &Path,
+    binary: &Path,
+    variables: &[(&str, &str)],
+    selection: &[&str],
+) -> Result<Counts> {
     let module = root.join("compat");
     let seed = seed()?;
     println!("COMPAT_SEED={seed} reproduces the random choices");
     let go_test = |words: &[&str]| {
-        Job::new("go", &[&["test", "-v", "-vet=off", "-count=1", TIMEOUT], words].concat())
-            .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
-            .env("COMPAT_RUST_EXAMPLES", &crate::test_build::examples(root).to_string_lossy())
-            .env("COMPAT_PREPARED", "1")
-            .env("COMPAT_SEED", &seed)
+        let job =
+            Job::new("go", &[&["test", "-v", "-vet=off", "-count=1", TIMEOUT], words].concat())
+                .env("QUORATE_BIN", &binary.to_string_lossy())
+                .env("COMPAT_SEED", &seed);
+        variables.iter().fold(job, |job, (name, value)| job.env(name, value))
     };
     let path = root.join("target/compat.log");
-    let first = go_test(&[&PARALLEL[..], &[SKIP], &PACKAGES].concat())
+    let first = go_test(&[&PARALLEL[..], &[SKIP], selection].concat())
         .env("COMPAT_DEFER_TIMING", "1")
         .quietly(&path);
     let (status, mut counts) = first.run_to_any_end(&module)?;
     let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
     print!("{}", report(&log));
+    for (name, reason) in without_tools(&log) {
+        println!("skipped {name}: {reason}");
+        ensure!(!super::is_ci(std::env::var("CI").ok().as_deref()), "CI does not skip tests");
+        counts.skipped.retain(|skipped| skipped != name);
+    }
     let rerun = verdict(status.success(), &log)?;
-    counts.failed -= log.lines().filter(|line| is_examples_without_tests(line)).count();
+    counts.failed -= log.lines().filter(|line| is_without_tests(line, selection)).count();
     ensure!(counts.failed == 0, "a package has run no test; see {}", path.display());
     for name in rerun {
         for _ in 0..ALONE_TIMES {
@@ -126,9 +154,11 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
     Ok(counts)
 }
 
-/// Whether the line reports the one package whose tests all have another step.
-fn is_examples_without_tests(line: &str) -> bool {
-    line.starts_with("ok  \tquorate/compat/examples\t") && line.ends_with("[no tests to run]")
+/// Whether the line reports a package whose tests all have another step. Without a `-run` in the
+/// `selection`, only one package may be such.
+fn is_without_tests(line: &str, selection: &[&str]) -> bool {
+    let may_be_empty = selection != PACKAGES || line.starts_with("ok  \tquorate/compat/examples\t");
+    may_be_empty && line.ends_with("[no tests to run]")
 }
 
 /// Runs a test that needs the machine for itself. Every failure is final.
@@ -156,9 +186,12 @@ fn verdict(is_success: bool, log: &str) -> Result<BTreeSet<&str>> {
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     ensure!(!log.contains(PANIC_MARK), "a member has panicked");
     ensure!(is_success, "the tests did not run to their end");
-    let late = missed_timing(log);
+    let (late, without_tools) = (missed_timing(log), without_tools(log));
     for name in with_result(log, "SKIP") {
-        ensure!(late.contains(name), "{name} was skipped although Go is installed");
+        ensure!(
+            late.contains(name) || without_tools.contains_key(name),
+            "{name} was skipped although Go is installed"
+        );
     }
     let rerun: BTreeSet<&str> = late.into_iter().map(top_level).collect();
     for name in &rerun {
@@ -191,6 +224,15 @@ fn missed_timing(log: &str) -> BTreeSet<&str> {
     log.lines()
         .filter_map(|line| Some(line.split_once(TIMING_MARK)?.1.split_once(": ")?.0))
         .collect()
+}
+
+/// The tests and subtests that were skipped for lack of a program, each with the reason.
+fn without_tools(log: &str) -> BTreeMap<&str, &str> {
+    let with_reason = |name| {
+        let mut lines = output_of(log, name).into_iter();
+        lines.find_map(|line| Some((name, &line[line.find(MISSING_MARK)?..])))
+    };
+    with_result(log, "SKIP").into_iter().filter_map(with_reason).collect()
 }
 
 fn top_level(name: &str) -> &str {
@@ -298,6 +340,14 @@ mod tests {
     fn any_other_skip_is_a_failure() {
         let log = format!("{LATE}--- PASS: TestA (1s)\n    --- SKIP: TestA/other (1s)\n");
         assert_eq!(judge(true, &log), "TestA/other was skipped although Go is installed");
+    }
+
+    #[test]
+    fn a_test_may_name_a_missing_tool() {
+        let reason = "missing tool: tmux; install it with `apt-get install tmux`";
+        let log = format!("=== RUN   TestA\n    a_test.go:1: {reason}\n--- SKIP: TestA (0s)\n");
+        assert_eq!(without_tools(&log), [("TestA", reason)].into());
+        assert!(verdict(true, &log).unwrap().is_empty());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::Outcome;
+use super::{Outcome, need};
 use crate::job::Job;
 
 /// The job that runs `scripts/examples`, which knows the commands of each language.
@@ -15,29 +15,19 @@ pub(super) fn script(root: &Path, words: &[&str]) -> Job {
 /// Installs the libraries. At the lowest priority, the downloads could time out. The Go programs
 /// are built with the comparison, whose compiled packages they share.
 pub(super) fn install(root: &Path) -> Result<Outcome> {
-    if !has_all(root, &["python3", "mvn", "npm"]) {
-        return Ok(Outcome::Skipped("Python, Maven or npm is not installed"));
-    }
+    need!(["python3", "mvn", "npm"]);
     Ok(Outcome::Done(script(root, &["build", "python", "java", "node"]).run(root)?))
 }
 
 /// Runs the test. It starts dozens of programs with leases of a few seconds, so it does not run
 /// beside the comparisons.
 pub(super) fn test(root: &Path) -> Result<Outcome> {
-    if !super::has_go(root) || !has_all(root, &["python3", "mvn", "npm", "jq"]) {
-        return Ok(Outcome::Skipped("Go, Python, Maven, npm or jq is not installed"));
-    }
+    need!(["go", "python3", "mvn", "npm", "jq"]);
     Ok(Outcome::Done(super::comparison::run_alone(root, "^TestExamplesSurviveFaults$")?))
 }
 
 /// Runs the usual linters of each language.
 pub(super) fn lint(root: &Path) -> Result<Outcome> {
-    if !super::has_go(root) || !has_all(root, &["python3", "mvn", "npm", "shellcheck"]) {
-        return Ok(Outcome::Skipped("Go, Python, Maven, npm or ShellCheck is not installed"));
-    }
+    need!(["go", "python3", "mvn", "npm", "shellcheck"]);
     Ok(Outcome::Done(script(root, &["lint"]).run(root)?))
-}
-
-fn has_all(root: &Path, programs: &[&str]) -> bool {
-    programs.iter().all(|program| Job::new(program, &["--version"]).is_possible(root))
 }

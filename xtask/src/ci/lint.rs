@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::{INTERLEAVE, Outcome, Step, tree};
+use super::{INTERLEAVE, Outcome, Step, need, tree};
 use crate::job::{Counts, Job, cargo};
 use crate::{test_build, tidy};
 
@@ -95,24 +95,18 @@ fn doc(root: &Path) -> Result<Outcome> {
 
 /// Builds the manual, and checks its links.
 fn book(root: &Path) -> Result<Outcome> {
-    if !Job::new("mdbook", &["--version"]).is_possible(root) {
-        return Ok(Outcome::Skipped("mdBook is not installed"));
-    }
+    need!(["mdbook", "python3"]);
     Ok(Outcome::Done(Job::new("python3", &["scripts/book"]).run(root)?))
 }
 
 /// Checks the files in `.github/workflows`.
 fn workflows(root: &Path) -> Result<Outcome> {
-    if !Job::new("actionlint", &["--version"]).is_possible(root) {
-        return Ok(Outcome::Skipped("actionlint is not installed"));
-    }
+    need!(["actionlint"]);
     Ok(Outcome::Done(Job::new("actionlint", &[]).run(root)?))
 }
 
 fn deny(root: &Path) -> Result<Outcome> {
-    if !Job::cargo(&["deny", "--version"]).is_possible(root) {
-        return Ok(Outcome::Skipped("cargo-deny is not installed"));
-    }
+    need!(["cargo-deny"]);
     // Without `--workspace`, only the dependencies of the root package are checked.
     let words = ["deny", "--workspace", "check", "bans", "licenses", "sources"];
     Ok(Outcome::Done(Job::cargo(&words).run(root)?))

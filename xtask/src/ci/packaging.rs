@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::Outcome;
+use super::{Outcome, need};
 use crate::job::{Counts, Job};
 use crate::release;
 
@@ -19,12 +19,11 @@ const TOOLS: [&str; 9] =
 const AS_ROOT: &str = "scripts/as-root";
 
 pub(super) fn run(root: &Path) -> Result<Outcome> {
-    let is_installed = |tool: &&str| Job::new("which", &[tool]).is_possible(root);
-    if !TOOLS.iter().all(is_installed) {
-        return Ok(Outcome::Skipped("a packaging tool is not installed; .ci/run lists them"));
-    }
+    need!(TOOLS);
     if !Job::new(&root.join(AS_ROOT).to_string_lossy(), &["true"]).is_possible(root) {
-        return Ok(Outcome::Skipped("installing packages needs root, or sudo without a password"));
+        return Ok(Outcome::Skipped(
+            "installing packages needs root, or sudo without a password".into(),
+        ));
     }
     release::run(root, &["--relink", "--fast"])?;
     Ok(Outcome::Done(test_artifacts(root, "packaging")?))

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use super::Outcome;
 use super::background::Background;
+use super::{Outcome, need};
 use crate::job::{Counts, Job};
 
 /// The contents of a build by file name.
@@ -21,15 +21,9 @@ const FRESH_BUILD: &str = "target/web-dist";
 /// The programs that the browser tests look for.
 const BROWSERS: [&str; 2] = ["chromium-headless-shell", "chromium"];
 
-fn has_npm(root: &Path) -> bool {
-    Job::new("npm", &["--version"]).is_possible(root)
-}
-
 /// Installs the dependencies, and starts to lint and build the source.
 pub(super) fn prepare(root: &Path, builds: &Background) -> Result<Outcome> {
-    if !has_npm(root) {
-        return Ok(Outcome::Skipped("Node.js with npm is not installed"));
-    }
+    need!(["npm"]);
     let fresh = root.join(FRESH_BUILD);
     if fresh.exists() {
         std::fs::remove_dir_all(&fresh)?;
@@ -47,20 +41,18 @@ pub(super) fn prepare(root: &Path, builds: &Background) -> Result<Outcome> {
 /// Runs the step after [`prepare`]. The comparison step has built etcd before.
 pub(super) fn run(root: &Path, builds: &Background) -> Result<Outcome> {
     let web = root.join("web");
-    if !has_npm(root) {
-        return Ok(Outcome::Skipped("Node.js with npm is not installed"));
-    }
+    need!(["npm"]);
     builds.wait()?;
     let mut counts = test(Job::new("npm", &["test"]), &web)?;
     check_build(root)?;
 
     let is_installed = |browser| Job::new(browser, &["--version"]).is_possible(root);
     if std::env::var_os("CHROMIUM_BIN").is_none() && !BROWSERS.into_iter().any(is_installed) {
-        return Ok(Outcome::Skipped("Chromium is not installed"));
+        need!(["chromium"]);
     }
     let etcd = root.join("compat/bin/etcd");
     if !etcd.exists() {
-        return Ok(Outcome::Skipped("the comparison step has not built etcd"));
+        return Ok(Outcome::Skipped("the comparison step has not built etcd".into()));
     }
     let browser = Job::new("npm", &["run", "test:browser"])
         .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())

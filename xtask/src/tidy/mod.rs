@@ -16,7 +16,7 @@ mod rust;
 mod source;
 mod text;
 mod web;
-mod words;
+pub(crate) mod words;
 
 use std::fmt;
 use std::path::{Path, PathBuf};

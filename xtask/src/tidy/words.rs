@@ -56,7 +56,7 @@ fn names(code: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The words of a name: `is_HTTPLane2` has `is`, `HTTP`, `Lane` and `2`.
-fn parts(name: &str) -> Vec<&str> {
+pub(crate) fn parts(name: &str) -> Vec<&str> {
     let chars: Vec<(usize, char)> = name.char_indices().collect();
     let mut parts = Vec::new();
     let mut start = 0;
