@@ -70,8 +70,9 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 /// and the database each grow by about two segments between two purges.
 const FREE_SEGMENTS_MIN: usize = 6;
 
-/// The names of two equal files of Quorate's own among the segments: see `worker::stamps`.
-pub const STAMPS: [&str; 2] = ["stamps.tmp", "stamps.json"];
+/// The name of a file of Quorate's own among the segments. It belongs to `worker::stamps`.
+/// It is not temporary, but etcd warns of any other suffix.
+pub const STAMPS: &str = "stamps.tmp";
 
 /// Options for writing a WAL.
 #[derive(Debug, Clone, Copy)]
