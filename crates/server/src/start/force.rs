@@ -33,7 +33,8 @@ pub(super) async fn takes_effect(
     record: &Record,
 ) -> bool {
     if !config.force_new_cluster || !config.auto_join.is_enabled {
-        return config.force_new_cluster;
+        // As in etcd, an empty member ignores the flag. It would evict the members with the data.
+        return config.force_new_cluster && has_wal;
     }
     let reason = if !has_wal || record.nonce.is_some() {
         "this member has no data"
