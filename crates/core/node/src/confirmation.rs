@@ -58,6 +58,11 @@ impl Confirmation {
         Self { subject: own, is_removal: true, index: applied, members, quorum }
     }
 
+    /// Whether the change is the removal of `member`.
+    pub fn removes(&self, member: MemberId) -> bool {
+        self.is_removal && self.subject == member
+    }
+
     /// The voters whose answer is still of use.
     pub fn to_ask(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| self.quorum.missing().contains(&member.id))

@@ -41,9 +41,8 @@ pub(super) fn announce(config: &Config, member: &Member) {
 /// Logs what to do with the data directory. Without a confirmation, a quorum may still need it.
 pub(super) fn advise(is_confirmed: bool) {
     if !is_confirmed {
-        let remedy = "keep the data directory, which may hold later writes after \
-                      --force-new-cluster on another member; if the cluster has no leader, start \
-                      this member again";
+        let remedy =
+            "keep the data directory; if the cluster has no leader, start this member again";
         let line =
             logging::warn("no quorum has confirmed the removal, so this member may be needed");
         return line.field("remedy", remedy).emit();

@@ -104,7 +104,7 @@ impl History {
     }
 
     /// Whether `--force-new-cluster` has removed `member` in this history.
-    pub(super) fn has_evicted(&self, member: MemberId) -> bool {
+    pub fn has_evicted(&self, member: MemberId) -> bool {
         self.founding.as_ref().is_some_and(|it| it.evicted.contains(&member.get()))
     }
 

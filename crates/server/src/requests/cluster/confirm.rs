@@ -11,6 +11,7 @@ use base::{ClusterId, MemberId};
 use discovery::peers::readable;
 use node::confirmation::{Confirmation, Reply};
 use node::requests::{Rejected, membership};
+use node::start::Testimony;
 use peer::client::Cluster;
 use store::Member;
 use tokio::task::JoinSet;
@@ -53,7 +54,14 @@ pub(super) async fn confirm(
         let answer = timeout(within.saturating_sub(waited), answers.join_next()).await;
         let Ok(Some(Ok((id, answer)))) = answer else { return Err(Rejected::Timeout) };
         asked.remove(&id);
-        if let Some(Cluster { members, applied, .. }) = answer {
+        if let Some(Cluster { members, applied, testimony, .. }) = answer {
+            // A forced history needs no former member, which could only complete a second quorum.
+            let testimony =
+                testimony.and_then(|json| serde_json::from_str::<Testimony>(&json).ok());
+            let own = core.member.id();
+            if count.removes(own) && testimony.is_some_and(|it| it.history.has_evicted(own)) {
+                return Ok(members);
+            }
             // A URL may lead to another member than the one that has registered it.
             let (id, applied) = applied.map_or((id, None), |(id, index)| (id, Some(index)));
             count.note(Reply { id, applied, members: &members });
