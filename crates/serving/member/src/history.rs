@@ -77,7 +77,7 @@ impl OwnHistory {
     ) -> Result<bool, String> {
         let mut records = self.records.lock();
         if let Err(mismatch) = self.history(&records, Some(peer)).admit(shown) {
-            self.update(&mut records, |stamps| stamps.lose_witnesses(|id| id == peer))?;
+            self.update(&mut records, |stamps| stamps.refuse(peer, shown))?;
             return Err(mismatch.to_string());
         }
         if !is_addressed {
@@ -101,8 +101,8 @@ impl OwnHistory {
             let event = Event::warn(
                 "this member has run before on another data directory, so it does not vote until \
                  it has caught up; do not go back to that directory afterwards. If the others have \
-                 no quorum, keep their data, and see \"Members that began with different data\" in \
-                 docs/tasks/troubleshooting.md",
+                 no quorum, keep their data, and see docs/tasks/recovery.md. To create a new \
+                 cluster instead, stop this peer or start it empty",
             );
             self.observer.peer_event(&event.text("remote-peer-id", peer));
         }

@@ -197,7 +197,13 @@ impl Stamps {
         }
     }
 
-    /// Notes the witnesses that have gone: they have a blank directory now or another history, or
+    /// Notes that `peer` has `shown` another history. A restored witness has not gone, because the
+    /// operator is about to restore the others, which must not serve an empty store meanwhile.
+    pub fn refuse(&mut self, peer: MemberId, shown: &super::History) {
+        self.lose_witnesses(|id| id == peer && shown.origin.is_none());
+    }
+
+    /// Notes the witnesses that have gone: they have a blank directory now or another founding, or
     /// they are not listed and have stopped calling. Once all have gone, a blank directory begins
     /// again, because nobody is left to give it their data.
     pub fn lose_witnesses(&mut self, has_gone: impl Fn(MemberId) -> bool) {

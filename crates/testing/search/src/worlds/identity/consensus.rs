@@ -18,7 +18,7 @@ use crate::{Violation, require};
 pub(super) fn admit(own: &mut Directory, peer: &Directory) -> Result<(), Difference> {
     let shown = peer.history(Some(own.id));
     let verdict = own.history(Some(peer.id)).compare(&shown);
-    verdict.inspect_err(|_| own.stamps.lose_witnesses(|id| id == peer.id))?;
+    verdict.inspect_err(|_| own.stamps.refuse(peer.id, &shown))?;
     if !peer.log.seats.iter().flatten().any(|it| it.id == own.id) {
         return Ok(());
     }

@@ -114,7 +114,7 @@ impl Process {
         shown: &History,
     ) -> Result<bool, StartError> {
         if self.history(cluster, peer).admit(shown).is_err() {
-            self.update(|stamps| stamps.lose_witnesses(|id| id == peer))?;
+            self.update(|stamps| stamps.refuse(peer, shown))?;
             return Ok(false);
         }
         if let Some(record) = &mut self.restore
