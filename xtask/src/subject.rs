@@ -20,7 +20,7 @@ pub(crate) const SUBJECTS: [(&str, &[&str]); 11] = [
     ("compaction", &["compaction", "compact", "compacted"]),
     ("consensus", &["raft", "vote", "failover", "leadership"]),
     ("doctor", &["doctor", "diagnosis"]),
-    ("leases", &["lease", "keepalive", "renewal"]),
+    ("leases", &["lease", "keepalive"]),
     ("locks", &["lock", "unlock", "campaign"]),
     ("membership", &["membership", "learner", "join", "founder", "procedure"]),
     ("storage", &["wal", "bolt", "crash", "datadir", "defragmentation"]),

@@ -562,16 +562,7 @@ pub fn open(
     if let Some(old) = old_members.filter(|_| recovered.is_some()) {
         store.correct_members(&old.applied);
     }
-    // etcdctl 3.4 restores the members with the client URLs that they had before the restore.
-    if role != Role::Tool && store.applied().0.get() == at.index() && at.term() == FIRST_TERM.0 {
-        store.forget_client_urls();
-    }
-    // A snapshot with another term than the leader's log would make its receiver refuse that log.
-    let logged = entries.iter().map(|entry| (entry.index(), entry.term()));
-    let mut logged = [(at.index(), at.term())].into_iter().chain(logged);
-    if let Some((_, term)) = logged.find(|(index, _)| *index == store.applied().0.get()) {
-        store.correct_term(Term(term));
-    }
+    correct_by_log(&mut store, role, &at, &entries);
     if let Some(founders) = founders {
         store.found(&founders, Term(at.term()))?;
     }
@@ -609,6 +600,21 @@ pub fn open(
         commit_in_log,
         v2_data,
     })
+}
+
+/// Corrects what etcdctl 3.4 leaves in a database from before its restore.
+fn correct_by_log(store: &mut Store, role: Role, at: &walpb::Snapshot, entries: &[Entry]) {
+    let applied = store.applied().0.get();
+    // With their old client URLs, the members would count as started.
+    if role != Role::Tool && applied == at.index() && at.term() == FIRST_TERM.0 {
+        store.forget_client_urls();
+    }
+    // A snapshot with another term than the leader's log would make its receiver refuse that log.
+    let logged = entries.iter().map(|entry| (entry.index(), entry.term()));
+    let mut logged = [(at.index(), at.term())].into_iter().chain(logged);
+    if let Some((_, term)) = logged.find(|(index, _)| *index == applied) {
+        store.correct_term(Term(term));
+    }
 }
 
 /// Builds the state that raft starts from, after the snapshot `at`. Entries in the database count
