@@ -1,4 +1,4 @@
-//! Keeps the stamps of a cluster's founders in the file `stamps.tmp`, and a copy in `member/stamps`.
+//! Keeps the stamps of a cluster's founders in `stamps.tmp`, and a copy in `member/stamps`.
 //!
 //! The file lies among the log's segments, so that it is copied and removed together with them,
 //! also by tools that know only etcd's files. The copy counts only if a clean-up of `*.tmp` has
