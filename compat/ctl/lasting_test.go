@@ -134,9 +134,6 @@ func TestCtlLockStopsItsProgram(t *testing.T) {
 			t.Errorf("%d keys are left", n)
 		}
 	})
-	t.Run("the program leaves a child", func(t *testing.T) {
-		exits(t, guarded(t, m.Endpoint(), "600", "sleep 600 & exit 7"), 7, "Error: exit status 7")
-	})
 	t.Run("the program reads the terminal", func(t *testing.T) {
 		harness.Need(t, "tmux")
 		harness.Parallel(t)

@@ -32,7 +32,8 @@ var (
 // quorateOnly lists the commands and flags that only Quorate's help has.
 var quorateOnly = []string{
 	"etcdctl auth why", "etcdctl snapshot restore", "etcdctl snapshot status", "etcdctl make-mirror --prune",
-	"etcdctl lock --stop-on-loss",
+	"etcdctl lock --stop-on-loss", "etcdctl lock --wait", "etcdctl lock --wait duration",
+	"etcdctl lock --conflict-exit-code", "etcdctl lock --conflict-exit-code int",
 	"etcdctl auth init", "etcdctl cluster", "etcdctl help cluster", "etcdctl doctor", "etcdctl help doctor",
 	"etcdctl ls", "etcdctl du", "etcdctl find", "etcdctl top", "etcdctl history", "etcdctl export", "etcdctl import",
 	"etcdctl help ls", "etcdctl help du", "etcdctl help find", "etcdctl help top", "etcdctl help history",

@@ -35,8 +35,8 @@ use portable as system;
 pub use system::{
     BlockedSignals, adopt_orphans, descendants, drop_cached, interface_index, is_network_absent,
     limit_unsent, lock_description, lock_memory, memory_file, minimize_timer_slack,
-    open_descriptors, own_executable, prefetch, read_proc, reserve, seek, thread_ids, unix_address,
-    unlock_description,
+    open_descriptors, own_executable, prefetch, process_group, read_proc, reserve, seek,
+    thread_ids, unix_address, unlock_description,
 };
 
 /// What [`seek`] looks for in a sparse file.

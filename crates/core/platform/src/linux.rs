@@ -143,10 +143,7 @@ pub fn descendants() -> io::Result<Vec<Pid>> {
     }
     let with_parent = |entry: fs::DirEntry| {
         let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        let stat = fs::read(entry.path().join("stat")).ok()?;
-        // The line is `ID (NAME) STATE PARENT ...`, and the name may contain any byte.
-        let rest = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
-        Some((id, Pid::from_raw(rest.split_whitespace().nth(1)?.parse().ok()?)?))
+        Some((id, Pid::from_raw(stat_field(id, 1)?)?))
     };
     let mut others: Vec<_> = fs::read_dir("/proc")?.flatten().filter_map(with_parent).collect();
     let (mut found, mut next) = (vec![getpid()], 0);
@@ -155,6 +152,18 @@ pub fn descendants() -> io::Result<Vec<Pid>> {
         next += 1;
     }
     Ok(found.split_off(1))
+}
+
+/// The process group of a process. It is 0 if the group began outside this PID namespace.
+pub fn process_group(id: Pid) -> Option<i32> {
+    stat_field(id, 2)
+}
+
+/// A number after the name in `ID (NAME) STATE PARENT GROUP ...`. The name may contain any byte.
+fn stat_field(id: Pid, index: usize) -> Option<i32> {
+    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+    let rest = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
+    rest.split_whitespace().nth(index)?.parse().ok()
 }
 
 pub(crate) fn highest_descriptor_limit(limit: Rlimit) -> Option<u64> {

@@ -87,6 +87,11 @@ pub fn descendants() -> io::Result<Vec<Pid>> {
     unsupported()
 }
 
+/// The process group of a process.
+pub fn process_group(id: Pid) -> Option<i32> {
+    rustix::process::getpgid(Some(id)).ok().map(Pid::as_raw_pid)
+}
+
 /// The highest soft limit of open files that the system is known to accept. `None` is unlimited.
 pub fn highest_descriptor_limit(limit: Rlimit) -> Option<u64> {
     limit.maximum.or(limit.current.map(|current| current.max(DESCRIPTORS_MAX)))

@@ -115,7 +115,8 @@ async fn win(
     {
         return Err(fail("election: not leader"));
     }
-    session.wait_for_turn(revision, EXPIRED).await
+    let response = session.wait_for_turn(revision, EXPIRED).await?;
+    session.renewed(EXPIRED).await.map(|()| response)
 }
 
 /// Prints every new leader, and every change of the leader's proposal.

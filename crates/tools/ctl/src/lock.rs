@@ -6,8 +6,11 @@
 //!
 //! *Contract.* `command/lock_command.go` and `client/v3/concurrency/mutex.go` of etcd v3.7.
 
+mod family;
 mod guard;
+mod patience;
 mod program;
+mod stop;
 
 use std::time::Duration;
 
@@ -16,7 +19,9 @@ use cli::failure::{Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
+use tokio::time::timeout;
 
+use self::patience::Patience;
 use super::global;
 use super::print::Output;
 use super::session::{
@@ -42,12 +47,15 @@ pub(crate) static LOCK: Command = Command {
            If the lock is lost, the program keeps running after a warning. With --stop-on-loss,\n\
            the program and its children get SIGTERM and then SIGKILL before the lease can\n\
            expire, and the exit code is 5. They also get a SIGTERM that this command receives,\n\
-           and are killed if this command is killed.",
+           and are killed if this command is killed.\n\n\
+           With --wait, --command-timeout limits each step that waits only for the cluster.",
     example: "{tool} lock migration --stop-on-loss -- ./migrate.sh --all",
     group: Group::Concurrency,
     flags: &[
         Flag::int("ttl", "Seconds until the lock is freed if this process dies").or("10"),
         STOP_ON_LOSS,
+        patience::WAIT,
+        patience::CONFLICT_EXIT_CODE,
         guard::FLAG,
     ],
     run: Some(|call| Box::pin(run(call))),
@@ -66,21 +74,29 @@ async fn run(call: &mut Call) -> Outcome {
     if stops && !has_program {
         return Err(bad_args("--stop-on-loss needs a program; name it after the lock and --"));
     }
-    let session = Session::open(&settings, &name, time_to_live(call.values.int("ttl"))).await?;
+    let patience = Patience::new(call, settings.command_timeout)?;
+    let ttl = time_to_live(call.values.int("ttl"));
+    let session = patience.bound(Session::open(&settings, &name, ttl)).await?;
     let mut interrupts = Interrupts::new()?;
-    let ended = hold(call, &session, &mut interrupts).await;
-    if stops {
-        // A guarded program that succeeds has done all its work under the lock, so a failed
-        // release is no failure. Revoking the lease also deletes the key.
-        let _expires =
-            session.give_up(&mut interrupts, EXPIRED, Duration::ZERO, session.revoke()).await;
+    let turn = session.queue(&mut interrupts, EXPIRED_IN_QUEUE, acquire(&session, &patience)).await;
+    let has_given_up = matches!(turn, Ok(None));
+    let ended = match turn {
+        Ok(Some(held)) => hold(call, &session, held, &mut interrupts).await,
+        Ok(None) => patience.conflict(),
+        Err(failure) => Err(failure),
+    };
+    if stops || has_given_up {
+        // No work was done outside the lock, so a failed release is no failure. Revoking the lease
+        // also deletes the key.
+        let release = session.give_up(&mut interrupts, EXPIRED, Duration::ZERO, session.revoke());
+        let _expires = patience.bound(release).await;
         return ended;
     }
     let delete = pb::DeleteRangeRequest { key: session.key.clone(), ..Default::default() };
     let release = session.client.send_repeatable(&rpc::kv::DELETE_RANGE, &delete);
     // A program that ran on without the lease still succeeds if a member answers the release.
-    let patience = if has_program { settings.command_timeout } else { Duration::ZERO };
-    ended.and(session.give_up(&mut interrupts, EXPIRED, patience, release).await)
+    let overtime = if has_program { settings.command_timeout } else { Duration::ZERO };
+    ended.and(patience.bound(session.give_up(&mut interrupts, EXPIRED, overtime, release)).await)
 }
 
 /// Returns `given` if it is positive. Otherwise logs etcd's warning and returns the default TTL.
@@ -96,10 +112,9 @@ fn time_to_live(given: i64) -> i64 {
     TTL_DEFAULT
 }
 
-/// Acquires the lock, and holds it while the program runs or until a signal arrives. The caller
-/// must release the lock, even after an error.
-async fn hold(call: &Call, session: &Session, interrupts: &mut Interrupts) -> Outcome {
-    let held = session.queue(interrupts, EXPIRED_IN_QUEUE, acquire(session)).await?;
+/// Holds the lock while the program runs or until a signal arrives. The caller must release the
+/// lock, even after an error.
+async fn hold(call: &Call, session: &Session, held: Held, interrupts: &mut Interrupts) -> Outcome {
     if call.values.bool(STOP_ON_LOSS.name) {
         return program::run_guarded(&call.args[1..], session, held, interrupts).await;
     } else if call.args.len() > 1 {
@@ -123,18 +138,27 @@ struct Held {
     confirmed: i64,
 }
 
-/// Joins the queue and waits until this process holds the lock.
-async fn acquire(session: &Session) -> Outcome<Held> {
+/// Joins the queue and waits until this process holds the lock. Returns `None` if it gives up.
+async fn acquire(session: &Session, patience: &Patience) -> Outcome<Option<Held>> {
     let mut request = session.put_if_created_at(0, b"");
     let read_owner = operation(Request::RequestRange(first_created(&session.prefix)));
     request.success.push(read_owner.clone());
     request.failure.push(read_owner);
-    let response = session.txn(&request).await?;
+    let response = patience.bound(async { Ok(session.txn(&request).await?) }).await?;
     let now = response.header.map_or(0, |header| header.revision);
     let own = create_revision(&response, 0).unwrap_or(now);
-    if create_revision(&response, 1).is_none_or(|owner| owner == own) {
-        return Ok(Held { created: own, confirmed: now });
+    let mut held = Held { created: own, confirmed: now };
+    if create_revision(&response, 1).is_some_and(|owner| owner != own) {
+        if let Some(wait) = patience.wait {
+            timeout(wait, session.wait_for_predecessors(own)).await.unwrap_or(Ok(()))?;
+            // Silence may also mean an outage, so only an answer shows that the lock is taken.
+            if patience.bound(session.predecessor(own)).await?.0.is_some() {
+                return Ok(None);
+            }
+        }
+        let response = patience.bound(session.wait_for_turn(own, EXPIRED_IN_QUEUE)).await?;
+        held.confirmed = response.header.map_or(0, |header| header.revision);
     }
-    let response = session.wait_for_turn(own, EXPIRED_IN_QUEUE).await?;
-    Ok(Held { created: own, confirmed: response.header.map_or(0, |header| header.revision) })
+    patience.bound(session.renewed(EXPIRED_IN_QUEUE)).await?;
+    Ok(Some(held))
 }

@@ -104,26 +104,28 @@ impl Session {
         }
     }
 
-    /// Runs `turn`, which waits in the queue, and then waits until a third of the lease's TTL is
-    /// certain to be left. A waiter holds nothing, so it has no deadline. Fails with the message
-    /// `expired` if the lease ends, or with `CANCELED` if a signal arrives.
+    /// Waits until a third of the lease's TTL is certain to be left. Fails with the message
+    /// `expired` if the lease ends.
+    pub(super) async fn renewed(&self, expired: &str) -> Outcome {
+        let is_recent =
+            |it: &Option<Validity>| it.is_some_and(|it| Instant::now() + it.ttl / 3 < it.end());
+        self.validity.clone().wait_for(is_recent).await.map(drop).map_err(|_| fail(expired))
+    }
+
+    /// Runs `turn`, which waits in the queue and then for [`Session::renewed`]. A waiter holds
+    /// nothing, so it has no deadline. Fails with the message `expired` if the lease ends, or with
+    /// `CANCELED` if a signal arrives.
     pub(super) async fn queue<T>(
         &self,
         interrupts: &mut Interrupts,
         expired: &str,
         turn: impl Future<Output = Outcome<T>>,
     ) -> Outcome<T> {
-        let (mut renewals, mut end) = (self.validity.clone(), self.validity.clone());
-        let is_recent =
-            |it: &Option<Validity>| it.is_some_and(|it| Instant::now() + it.ttl / 3 < it.end());
-        let confirmed = async {
-            let turn = turn.await?;
-            renewals.wait_for(is_recent).await.map(|_| turn).map_err(|_| fail(expired))
-        };
+        let mut end = self.validity.clone();
         tokio::select! {
             _ = end.wait_for(Option::is_none) => Err(fail(expired)),
             () = interrupts.next() => Err(fail(CANCELED)),
-            done = confirmed => done,
+            done = turn => done,
         }
     }
 
@@ -249,6 +251,24 @@ impl Session {
         Ok(self.client.send_repeatable(&rpc::kv::RANGE, &self.own_key()).await?)
     }
 
+    /// Reads the newest key in the queue that is older than `revision`, and the current revision.
+    pub(super) async fn predecessor(&self, revision: i64) -> Outcome<(Option<Bytes>, i64)> {
+        let mut newest = first_created(&self.prefix);
+        newest.sort_order = SortOrder::Descend as i32;
+        newest.max_create_revision = revision - 1;
+        let response = self.client.send_repeatable(&rpc::kv::RANGE, &newest).await?;
+        let now = response.header.map_or(0, |header| header.revision);
+        Ok((response.kvs.into_iter().next().map(|before| before.key), now))
+    }
+
+    /// Waits until no key in the queue is older than `revision`.
+    pub(super) async fn wait_for_predecessors(&self, revision: i64) -> Outcome {
+        while let (Some(before), now) = self.predecessor(revision).await? {
+            self.wait_for_deletion(before, now).await?;
+        }
+        Ok(())
+    }
+
     /// Waits until no key in the queue is older than `revision`, and reads the session's key. Fails
     /// with the message `expired` unless that is still the key that was created at `revision`.
     pub(super) async fn wait_for_turn(
@@ -256,15 +276,7 @@ impl Session {
         revision: i64,
         expired: &str,
     ) -> Outcome<pb::RangeResponse> {
-        let mut newest = first_created(&self.prefix);
-        newest.sort_order = SortOrder::Descend as i32;
-        newest.max_create_revision = revision - 1;
-        loop {
-            let response = self.client.send_repeatable(&rpc::kv::RANGE, &newest).await?;
-            let Some(before) = response.kvs.into_iter().next() else { break };
-            let start = response.header.map_or(0, |header| header.revision);
-            self.wait_for_deletion(before.key, start).await?;
-        }
+        self.wait_for_predecessors(revision).await?;
         let response = self.read().await?;
         let is_held = response.kvs.first().is_some_and(|own| own.create_revision == revision);
         if is_held { Ok(response) } else { Err(fail(expired)) }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  ctl lock ── pipe ──► guard ──► program ──► its children
-//!              a byte: send SIGTERM to all
+//!              a byte: a notice, which can cause SIGTERM
 //!              closed: send SIGKILL to all       (the kernel closes it if ctl dies)
 //! ```
 //!
@@ -17,7 +17,7 @@ use std::ffi::OsStr;
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -26,14 +26,33 @@ use cli::command::Arg;
 use cli::failure::{Failure, Outcome, fail};
 use cli::flag::{Flag, HIDDEN};
 use cli::signals::{SignalKind, signal};
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, setsid, wait};
+use rustix::process::{Pid, Signal, getpid, setsid};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
+use tokio::time::{Instant, sleep_until};
 
+use super::family::{Family, signal_each};
 use super::program;
+use super::stop::{self, Reached};
 
-/// How often SIGKILL is repeated, for processes that were started after the last listing.
-const KILL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the processes that the program leaves behind may run before they get SIGTERM.
+const LEFTOVER_GRACE: Duration = Duration::from_secs(10);
+/// How much later they get SIGKILL.
+const LEFTOVER_CLEANUP: Duration = Duration::from_secs(60);
+
+const TERMINATING: &str = "Warning: the program has left processes behind. Stopping them; \
+                           let the program wait for those that must finish.";
+const KILLING: &str = "Warning: processes of the program have outlasted SIGTERM. Killing them.";
+
+/// What `ctl` tells the guard.
+pub(super) enum Notice {
+    /// The lock is about to end.
+    LockEnding,
+    /// `ctl` has got SIGTERM.
+    CtlTerminated,
+    /// The witness has got SIGTERM.
+    WitnessTerminated,
+}
 
 /// The hidden flag that makes `lock` act as the guard.
 pub(super) const FLAG: Flag = Flag::bool("guard", HIDDEN);
@@ -50,10 +69,10 @@ impl Guard {
         Ok((Guard(RefCell::new(child.stdin.take())), child))
     }
 
-    /// Has SIGTERM sent to the program and its descendants.
-    pub(super) fn terminate(&self) {
+    /// Sends a notice, unless the guard has exited.
+    pub(super) fn notify(&self, notice: Notice) {
         if let Some(pipe) = self.0.borrow_mut().as_mut() {
-            let _exited = pipe.write_all(&[0]);
+            let _exited = pipe.write_all(&[notice as u8]);
         }
     }
 
@@ -79,11 +98,11 @@ fn not_started(error: io::Error) -> Failure {
 }
 
 /// Passes on the exit status of the guard, which has already reported a failure of the program.
-pub(super) fn outcome(status: ExitStatus) -> Outcome {
+pub(super) async fn outcome(status: ExitStatus) -> Outcome {
     if status.code().is_some() {
         return program::outcome(status).map_err(|failure| Failure::silent(failure.code));
     }
-    signal_all(None, Signal::KILL);
+    Family::new(None).kill().await;
     Err(fail(format!("the program was killed, because its guard died ({})", exit_reason(status))))
 }
 
@@ -93,46 +112,66 @@ pub(super) async fn run(words: &[Arg]) -> Outcome {
     let orders = io::stdin().as_fd().try_clone_to_owned().and_then(pipe::Receiver::from_owned_fd);
     let mut orders = orders.map_err(not_started)?;
     let mut exits = signal(SignalKind::child()).map_err(not_started)?;
+    let group = platform::process_group(getpid());
     // A service manager sends SIGTERM to every process. The guard must outlast the program.
-    let _ignored = signal(SignalKind::terminate()).map_err(not_started)?;
+    let mut terminations = signal(SignalKind::terminate()).map_err(not_started)?;
     platform::adopt_orphans().map_err(not_started)?;
     let child = child::command(words).stdin(Stdio::null()).spawn();
     let id = Pid::from_child(&child.map_err(|error| fail(start_reason(name, &error)))?);
     // Escape the signals for the terminal's job. This fails only for the leader of a group.
     let _ = setsid();
-    let (mut status, mut is_terminating, mut is_killing) = (None, false, false);
-    // The wait fails when no child is left.
-    while let Ok(exited) = wait(WaitOptions::NOHANG) {
-        if let Some((child, exit)) = exited {
-            status = status.or((child == id).then(|| ExitStatus::from_raw(exit.as_raw())));
-            continue;
-        }
-        let running = status.is_none().then_some(id);
-        if is_killing {
-            signal_all(running, Signal::KILL);
-        } else if running.is_none() && !std::mem::replace(&mut is_terminating, true) {
-            // The program has left processes behind, and the lock is held until they have ended.
-            signal_all(running, Signal::TERM);
-        }
+    let mut family = Family::new(Some(id));
+    // The current stop: when it ends, and who was outside the group before any cleanup began.
+    let (mut stop, mut reached) = (None::<(Instant, Vec<Pid>)>, Reached::default());
+    let mut is_terminating = false;
+    while family.reap() {
+        let grace = LEFTOVER_GRACE + if is_terminating { LEFTOVER_CLEANUP } else { Duration::ZERO };
+        let stop_ends = stop.as_ref().map(|(end, _)| *end);
+        let grace_ends = family.exit.map(|(_, exited)| exited + grace);
         tokio::select! {
-            _ = exits.recv() => {}
-            () = tokio::time::sleep(KILL_INTERVAL), if is_killing => {}
-            order = orders.read_u8(), if !is_killing => match order {
+            // If this process was frozen, all evidence about a stop counts before its end.
+            biased;
+            order = orders.read_u8() => match order {
+                Ok(byte) if byte == Notice::CtlTerminated as u8 => reached.ctl = true,
+                Ok(byte) if byte == Notice::WitnessTerminated as u8 => reached.witness = true,
                 Ok(_) => {
-                    is_terminating = true;
-                    signal_all(running, Signal::TERM);
+                    (is_terminating, stop, reached) = (true, None, Reached::default());
+                    signal_each(family.members(), Signal::TERM);
                 }
-                Err(_) => is_killing = true,
+                Err(_) => break,
             },
+            _ = terminations.recv() => reached.guard = true,
+            () = until(stop_ends.or(grace_ends)) => {
+                if let Some((_, outsiders)) = stop.take() {
+                    is_terminating |= reached.ctl;
+                    let mut missed = family.members();
+                    let Reached { ctl, witness, guard } = std::mem::take(&mut reached);
+                    missed.retain(|id| ctl && (!witness || (!guard && outsiders.contains(id))));
+                    signal_each(missed, Signal::TERM);
+                } else if std::mem::replace(&mut is_terminating, true) {
+                    family.warn(KILLING.to_owned());
+                    break;
+                } else {
+                    family.warn(TERMINATING.to_owned());
+                    signal_each(family.members(), Signal::TERM);
+                }
+            }
+            _ = exits.recv() => {}
+        }
+        if stop.is_none() && (reached.ctl || reached.witness || reached.guard) {
+            let mut outsiders = family.members();
+            outsiders.retain(|id| platform::process_group(*id) != group);
+            stop = Some((Instant::now() + stop::DURATION, outsiders));
         }
     }
-    program::outcome(status.ok_or_else(|| fail("the program's exit status is unknown"))?)
+    family.kill().await;
+    program::outcome(family.exit.ok_or_else(|| fail("the program's exit status is unknown"))?.0)
 }
 
-/// Signals all descendants, or only `program` if the system does not list them.
-fn signal_all(program: Option<Pid>, signal: Signal) {
-    for id in platform::descendants().unwrap_or_else(|_| Vec::from_iter(program)) {
-        // The process may have exited, or belong to another user.
-        let _ = kill_process(id, signal);
+/// Waits for a moment, or for ever if there is none.
+async fn until(moment: Option<Instant>) {
+    match moment {
+        Some(moment) => sleep_until(moment).await,
+        None => std::future::pending().await,
     }
 }

@@ -25,8 +25,8 @@ use rustix::process::Pid;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
-use super::Held;
-use super::guard::{self, Guard};
+use super::guard::{self, Guard, Notice};
+use super::{Held, stop};
 use crate::lease::renewal::Validity;
 use crate::session::{Interrupts, Session};
 
@@ -86,14 +86,14 @@ pub(super) async fn run_guarded(
     let warn = || Some(spawn_blocking(|| report(STOPPING)));
     let overdue = async {
         let Some(validity) = session.reaches(terminate_at).await else { return };
-        guard.terminate();
+        guard.notify(Notice::LockEnding);
         warning.set(warn());
         tokio::select! {
             () = sleep_until(kill_at(validity)) => {}
             () = session.lost() => {}
         }
     };
-    let stop = async {
+    let end = async {
         // Once the key is gone, the next holder may be running, so there is no time to clean up.
         tokio::select! {
             () = overdue => {}
@@ -103,8 +103,10 @@ pub(super) async fn run_guarded(
         warning.set(warning.take().or_else(warn));
         pending().await
     };
-    let status = interrupts.leave_to(|| guard.terminate(), wait(child, stop)).await;
-    let ended = guard::outcome(status?);
+    let witness = stop::keep_witness(|| guard.notify(Notice::WitnessTerminated));
+    let meanwhile = async { tokio::join!(witness, end).1 };
+    let ended = async { guard::outcome(wait(child, meanwhile).await?).await };
+    let ended = interrupts.leave_to(|| guard.notify(Notice::CtlTerminated), ended).await;
     let Some(warning) = warning.take() else { return ended };
     warning.await.map_err(fail)?;
     Err(Failure::new(failure::INTERRUPTED, STOPPED))
