@@ -16,6 +16,7 @@ type door struct {
 	addresses []string
 	lag       atomic.Int64 // the delay of what the programs send, as a time.Duration
 	accepted  atomic.Int64 // the number of connections so far
+	received  atomic.Int64 // the bytes that the programs have received
 
 	mu        sync.Mutex
 	opened    chan struct{} // closed unless traffic is held
@@ -76,6 +77,8 @@ type heldWriter struct {
 func (w heldWriter) Write(data []byte) (int, error) {
 	if w.lags {
 		time.Sleep(time.Duration(w.door.lag.Load()))
+	} else {
+		w.door.received.Add(int64(len(data)))
 	}
 	w.door.mu.Lock()
 	opened := w.door.opened

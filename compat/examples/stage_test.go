@@ -55,7 +55,7 @@ func (s *stage) run(p *program, l language, addresses, args []string) *program {
 	words := append(l.command(s.jobName), args...)
 	p.title += fmt.Sprintf(" %q", args)
 	p.cmd, p.exited = exec.Command(words[0], words[1:]...), make(chan struct{})
-	p.cmd.Env = append(slices.Concat(s.env, s.settings), "ETCDCTL_ENDPOINTS=https://"+strings.Join(addresses, ",https://"))
+	p.cmd.Env = append(slices.Concat(s.env, s.settings), "ETCDCTL_ENDPOINTS="+s.scheme+strings.Join(addresses, ","+s.scheme))
 	p.cmd.Stdout, p.cmd.Stderr, p.cmd.WaitDelay = &p.stdout, &p.stderr, leaseTTL
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	p.err = p.cmd.Start()

@@ -42,6 +42,7 @@ type world struct {
 	cluster *harness.Cluster
 	history *history
 	secure  []string // the members' addresses for TLS
+	scheme  string   // of the programs' endpoints
 	env     []string // the settings of every program, except for the endpoints
 
 	clients map[*harness.Member]*clientv3.Client
@@ -56,7 +57,7 @@ func mixes() []string {
 	return strings.Split(cmp.Or(os.Getenv("COMPAT_MIX"), otherwise), ",")
 }
 
-func newWorld(t *testing.T, mix string) *world {
+func newWorld(t *testing.T, mix string, flags ...string) *world {
 	var kinds []harness.Kind
 	for _, letter := range mix {
 		kind, ok := map[rune]harness.Kind{'Q': harness.Ours, 'E': harness.Real}[letter]
@@ -67,11 +68,11 @@ func newWorld(t *testing.T, mix string) *world {
 	}
 	certs := certificates(t)
 	certs.Write("jwt", []byte("the key of this test"))
-	c := harness.NewCluster(t, false, kinds, "--bcrypt-cost=4",
+	c := harness.NewCluster(t, false, kinds, append(flags, "--bcrypt-cost=4",
 		fmt.Sprintf("--auth-token=jwt,sign-method=HS256,ttl=%s,priv-key=%s", tokenTTL, certs.Path("jwt")),
 		"--cert-file="+certs.Path("good.pem"), "--key-file="+certs.Path("good-key.pem"),
-		"--trusted-ca-file="+certs.Path("ca.pem"), "--client-cert-auth")
-	w := &world{t: t, cluster: c, history: newHistory(), clients: map[*harness.Member]*clientv3.Client{}}
+		"--trusted-ca-file="+certs.Path("ca.pem"), "--client-cert-auth")...)
+	w := &world{t: t, cluster: c, scheme: "https://", history: newHistory(), clients: map[*harness.Member]*clientv3.Client{}}
 	for _, m := range c.Members {
 		address := fmt.Sprint("127.0.0.1:", harness.FreePort())
 		w.secure = append(w.secure, address)

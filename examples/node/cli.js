@@ -1,8 +1,24 @@
-// What the programs need as commands: arguments, signals and exit codes.
+// What the programs need as commands: arguments, settings, signals and exit codes.
 
 import { constants } from 'node:os';
 import { basename } from 'node:path';
-import { Refused, stopping } from './connect.js';
+import { Connection, Etcd, Refused } from './connect.js';
+
+const stopping = new AbortController();
+
+/** Calls of the result throw after SIGINT or SIGTERM. */
+export function connect() {
+  const names = ['ENDPOINTS', 'USER', 'CACERT', 'CERT', 'KEY'];
+  const [list, user, ca, cert, key] = names.map((name) => process.env[`ETCDCTL_${name}`]);
+  const endpoints = (list || '127.0.0.1:2379').trim().split(/ *, */);
+  return new Etcd(new Connection(endpoints, { user, ca, cert, key }), stopping.signal);
+}
+
+export function ttl() {
+  const seconds = process.env.LEASE_TTL || '10';
+  if (/^[1-9]\d{0,5}$/.test(seconds)) return Number(seconds);
+  throw new Refused('LEASE_TTL must be from 1 to 999999 seconds, such as 10');
+}
 
 /**
  * Runs the command whose usage, such as "put NAME VALUE", matches the arguments.

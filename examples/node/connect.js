@@ -17,11 +17,8 @@ const REFUSALS = /^\d+ (INVALID_ARGUMENT|PERMISSION_DENIED|FAILED_PRECONDITION|O
 /** The settings or the request are wrong, so another attempt would not help. */
 export class Refused extends Error {}
 
-/** The deadline has passed, or the lease has ended. */
+/** The lease is ending. */
 export class Lost extends Error {}
-
-/** Abort this to end all calls. */
-export const stopping = new AbortController();
 
 /** The range of the keys under a prefix that ends with "/". The next character is "0". */
 export const under = (/** @type {string} */ prefix) => ({
@@ -31,7 +28,7 @@ export const under = (/** @type {string} */ prefix) => ({
 
 /**
  * A comparison for `txn`. A key that does not exist has the create revision 0.
- * @type {(key: string, revision: string) => ICompare}
+ * @type {(key: string | Buffer, revision: string) => ICompare}
  */
 export const createdAt = (key, revision) => ({
   key: Buffer.from(key),
@@ -39,34 +36,38 @@ export const createdAt = (key, revision) => ({
   create_revision: revision,
 });
 
-/** @type {(key: string, value: string | Buffer, lease?: string) => IRequestOp} */
+/** @type {(key: string | Buffer, value: string | Buffer, lease?: string) => IRequestOp} */
 export const put = (key, value, lease = '0') => ({
   request_put: { key: Buffer.from(key), value: Buffer.from(value), lease },
 });
 
-/** @type {(key: string) => IRequestOp} */
+/** @type {(key: string | Buffer) => IRequestOp} */
 export const remove = (key) => ({ request_delete_range: { key: Buffer.from(key) } });
 
-/** @returns {IOptions['credentials']} */
-function readCredentials() {
+/**
+ * `user` is "name:password". The other three are the paths of files for TLS.
+ * @typedef {{ user?: string, ca?: string, cert?: string, key?: string }} Settings
+ */
+
+/** @type {(settings: Settings) => IOptions['credentials']} */
+function readCredentials(settings) {
   try {
-    const [ca, cert, key] = ['CACERT', 'CERT', 'KEY']
-      .map((name) => process.env[`ETCDCTL_${name}`])
-      .map((file) => (file ? readFileSync(file) : undefined));
+    const files = [settings.ca, settings.cert, settings.key];
+    const [ca, cert, key] = files.map((file) => (file ? readFileSync(file) : undefined));
     if (!cert !== !key) throw new Error('a certificate and its key must be set together');
     if (ca) new X509Certificate(ca);
     createSecureContext({ cert, key });
     // Without a CA, gRPC uses the roots that Node trusts.
     return { rootCertificate: /** @type {Buffer} */ (ca), certChain: cert, privateKey: key };
   } catch (error) {
-    throw new Refused(`check ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY: ${error}`);
+    throw new Refused(`check the CA, the certificate and its key: ${error}`);
   }
 }
 
-/** @param {string} url */
-function connect(url) {
-  const [username, ...password] = (process.env.ETCDCTL_USER ?? '').split(':');
-  const credentials = readCredentials();
+/** @type {(url: string, settings: Settings) => Etcd3} */
+function connect(url, settings) {
+  const [username, ...password] = (settings.user ?? '').split(':');
+  const credentials = readCredentials(settings);
   // The login also opens the connection. If it outlasts an attempt, a later one uses its result.
   const callOptions = () => ({ deadline: Date.now() + 8 * TIMEOUT });
   return new Etcd3({
@@ -82,39 +83,53 @@ function connect(url) {
   });
 }
 
-/** @type {{ url: string, client: Etcd3 }[]} */
-let members = [];
-let current = 0;
+/** The clients of the members, and the member in use. */
+export class Connection {
+  current = 0;
 
-/** The client of the member in use. */
-export const currentClient = () => members[current].client;
-
-/** Repeats each request until it succeeds, or until a deadline. */
-export class Etcd {
-  /** @param {number} deadline in terms of `performance.now()`, which is monotonic */
-  constructor(deadline = Infinity, signal = stopping.signal) {
-    this.deadline = deadline;
-    this.signal = signal;
-    if (members.length > 0) return;
-    const urls = (process.env.ETCDCTL_ENDPOINTS || 'http://127.0.0.1:2379').trim().split(/ *, */);
+  /**
+   * @param {string[]} endpoints
+   * @param {Settings} settings
+   */
+  constructor(endpoints, settings = {}) {
+    const scheme = settings.ca || settings.cert ? 'https://' : 'http://';
+    const urls = endpoints.map((url) => (url.includes('://') ? url : scheme + url));
     if (!urls.every((url) => /^https?:\/\/[^/]+:\d+\/?$/.test(url) && URL.canParse(url))) {
-      throw new Refused('ETCDCTL_ENDPOINTS must list URLs such as http://127.0.0.1:2379');
+      throw new Refused('each endpoint must have a form such as 127.0.0.1:2379');
     }
-    members = urls.map((url) => ({ url, client: connect(url) }));
+    this.settings = settings;
+    this.members = urls.map((url) => ({ url, client: connect(url, settings) }));
   }
 
-  /** The milliseconds until the deadline. Throws Lost after it. */
-  remaining() {
-    this.signal.throwIfAborted();
-    const milliseconds = this.deadline - performance.now();
-    if (milliseconds <= 0) throw new Lost();
-    return milliseconds;
+  get client() {
+    return this.members[this.current].client;
+  }
+
+  close() {
+    for (const { client } of this.members) client.close();
+  }
+}
+
+/** Repeats each request until it succeeds. Once the signal aborts, the methods throw its reason. */
+export class Etcd {
+  /**
+   * @param {Connection} connection
+   * @param {AbortSignal} signal
+   */
+  constructor(connection, signal) {
+    this.connection = connection;
+    this.signal = signal;
   }
 
   /** @param {number} milliseconds */
   async sleep(milliseconds) {
-    await delay(Math.min(milliseconds, this.remaining()), null, { signal: this.signal });
-    this.remaining();
+    const { signal } = this;
+    await delay(milliseconds, null, { signal }).catch(() => signal.throwIfAborted());
+  }
+
+  /** For cleaning up. Its requests outlast this object's signal, but only by a few seconds. */
+  briefly() {
+    return new Etcd(this.connection, AbortSignal.timeout(2 * TIMEOUT));
   }
 
   /**
@@ -124,32 +139,36 @@ export class Etcd {
    * @returns {Promise<T>}
    */
   async call(request) {
+    const { connection, signal } = this;
     for (;;) {
-      const index = current;
-      const member = members[index];
+      signal.throwIfAborted();
+      const index = connection.current;
+      const member = connection.members[index];
       const attempt = new AbortController();
-      const limit = Math.min(TIMEOUT, this.remaining());
-      const timeout = delay(limit, null, { signal: attempt.signal }).then(() => {
+      const abandon = () => attempt.abort();
+      signal.addEventListener('abort', abandon);
+      const timeout = delay(TIMEOUT, null, { signal: attempt.signal }).then(() => {
         throw new Error('no answer in time');
       });
       try {
         return await Promise.race([timeout, request(member.client)]);
       } catch (error) {
         const { message } = /** @type {Error} */ (error);
-        this.remaining();
+        signal.throwIfAborted();
         if (error instanceof Lost || message.includes('lease not found')) throw new Lost();
         if (/invalid auth token|auth store is old/.test(message)) {
           // etcd3 does not log in again for a stream, but a new client does.
           member.client.close();
-          member.client = connect(member.url);
-        } else if (REFUSALS.test(message)) {
+          member.client = connect(member.url, connection.settings);
+        } else if (REFUSALS.test(message) || message.includes('larger than max')) {
           throw new Refused(`${member.url} refused the request: ${message}`);
         } else {
           console.error(`${member.url}: ${message}`);
-          current = (index + 1) % members.length;
+          connection.current = (index + 1) % connection.members.length;
         }
       } finally {
-        attempt.abort();
+        signal.removeEventListener('abort', abandon);
+        abandon();
       }
       await this.sleep(PAUSE);
     }

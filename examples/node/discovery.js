@@ -1,7 +1,7 @@
 // Registers an instance of a service, or spreads calls over the live instances.
 
-import { run } from './cli.js';
-import { Etcd, put } from './connect.js';
+import { connect, run, ttl } from './cli.js';
+import { put } from './connect.js';
 import { follow, wait } from './follow.js';
 import { Session } from './session.js';
 
@@ -9,17 +9,15 @@ import { Session } from './session.js';
 async function register(name, address) {
   const key = `/examples/services/${name}/${address}`;
   // A lost lease takes the key with it, so register again with a new lease.
-  for (;;) {
-    await Session.run(async (session) => {
-      await session.txn([], put(key, address, session.lease));
-      console.log('registered');
-      for (;;) {
-        const { header, kvs } = await session.read({ key: Buffer.from(key) });
-        if (kvs.length === 0) return;
-        await wait(session, { key: Buffer.from(key) }, header.revision);
-      }
-    });
-  }
+  await Session.forever(connect(), ttl(), async (session) => {
+    await session.txn([], put(key, address, session.lease));
+    console.log('registered');
+    for (;;) {
+      const { header, kvs } = await session.read({ key: Buffer.from(key) });
+      if (kvs.length === 0) return;
+      await wait(session, { key: Buffer.from(key) }, header.revision);
+    }
+  });
 }
 
 /** @param {string} name */
@@ -27,14 +25,18 @@ async function call(name) {
   /** @type {string[]} */
   let addresses = [];
   let turn = 0;
-  setInterval(() => {
+  setInterval(async () => {
     // While the cluster is unreachable, the last known instances stay in use.
     if (addresses.length === 0) return;
     const address = addresses[turn++ % addresses.length];
-    console.log('call', JSON.stringify(address)); // Your request goes here.
+    try {
+      console.log('call', JSON.stringify(address)); // Your request goes here.
+    } catch (error) {
+      console.error('the call failed:', JSON.stringify(String(error)));
+    }
   }, 200);
 
-  for await (const { state } of follow(new Etcd(), `/examples/services/${name}/`)) {
+  for await (const { state } of follow(connect(), `/examples/services/${name}/`)) {
     addresses = [...state.values()].sort();
   }
 }

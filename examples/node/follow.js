@@ -1,7 +1,7 @@
 // Watches that neither hang nor skip a change. etcd3's own watcher can skip events when it
 // resumes, so this file uses the plain gRPC stream.
 
-import { currentClient, PAUSE, under } from './connect.js';
+import { PAUSE, under } from './connect.js';
 
 /** @import { Duplex } from 'node:stream' */
 /** @import { IKeyValue, IWatchResponse } from 'etcd3' */
@@ -11,7 +11,7 @@ import { currentClient, PAUSE, under } from './connect.js';
 const PROBE = 1000; // Milliseconds between two checks that the watch's member still answers.
 
 /**
- * Yields the responses after a revision. Ends at any failure, and throws Lost at the deadline.
+ * Yields the responses after a revision. Ends at any failure, and throws when the signal aborts.
  * @param {Etcd} etcd
  * @param {Keys} keys
  * @param {string} after
@@ -32,7 +32,7 @@ async function* watch(etcd, keys, after) {
   };
   const guard = async () => {
     // A member that is frozen or has no quorum just stays silent, but it fails a read.
-    while (currentClient() === used) {
+    while (etcd.connection.client === used) {
       await etcd.sleep(PROBE);
       if (stream.destroyed) return;
       await etcd.read({ key: keys.key, count_only: true });

@@ -1,6 +1,6 @@
 // Works while it is the leader, and campaigns again when it no longer is.
 
-import { run } from './cli.js';
+import { connect, run, ttl } from './cli.js';
 import { put } from './connect.js';
 import { Session } from './session.js';
 
@@ -11,7 +11,7 @@ async function lead(session, name, candidate) {
   console.log(`leading ${held.revision}`);
   try {
     for (;;) {
-      // Your work goes here, in short steps. Both calls throw Lost at the deadline.
+      // Your work goes here. It must stop when session.signal aborts.
       await held.write(put(`/examples/work/${name}`, `${candidate} ${held.revision}`));
       await session.sleep(200);
     }
@@ -22,7 +22,7 @@ async function lead(session, name, candidate) {
 
 /** @type {(name: string, candidate: string) => Promise<void>} */
 async function campaign(name, candidate) {
-  for (;;) await Session.run((session) => lead(session, name, candidate));
+  await Session.forever(connect(), ttl(), (session) => lead(session, name, candidate));
 }
 
 await run({ 'NAME ID': campaign });

@@ -1,6 +1,6 @@
 // Adds one to a counter while it holds a lock.
 
-import { run } from './cli.js';
+import { connect, run, ttl } from './cli.js';
 import { put, Refused } from './connect.js';
 import { Session } from './session.js';
 
@@ -8,7 +8,7 @@ import { Session } from './session.js';
 async function increment(name, holder) {
   const counter = `/examples/data/${name}`;
   // The end of the session releases the lock.
-  const finished = await Session.run(async (session) => {
+  const finished = await Session.run(connect(), ttl(), async (session) => {
     const held = await session.lock(`/examples/lock/${name}/`, holder);
     console.log(`locked ${held.revision}`);
 
@@ -17,7 +17,7 @@ async function increment(name, holder) {
     if (Number.isNaN(count)) {
       throw new Refused(`${counter} does not start with a number; delete it`);
     }
-    await session.sleep(200); // Your work goes here.
+    await session.sleep(200); // Your work goes here. It must stop when session.signal aborts.
 
     await held.write(put(counter, `${count} ${holder} ${held.revision}`));
     console.log(`wrote ${count}`);

@@ -6,39 +6,63 @@ import { wait } from './follow.js';
 
 /** @import { Etcd3, IRequestOp } from 'etcd3' */
 
+const RESTART = 1000; // Milliseconds between two sessions of `forever`.
+
 /**
- * Its methods throw Lost once the lease may have ended. The deadline is the TTL after the last
- * confirmed renewal was *sent*. The cluster counts from a later moment, so this program gives up
- * before another can take over.
+ * Its `signal` aborts when only a quarter of the TTL is certain to be left, counted from when the
+ * last confirmed renewal was *sent*. The cluster counts from a later moment, so the work has that
+ * quarter to stop before another can take over.
  */
 export class Session extends Etcd {
   lease = '0';
+  #ending = new AbortController();
+  signal = this.#ending.signal;
+  #end = () => this.#ending.abort(new Lost());
+  /** @type {NodeJS.Timeout | undefined} */
+  #timer;
 
   /**
    * Runs a function with a new lease, and revokes the lease afterwards.
+   * @param {Etcd} etcd Its signal also ends the session.
+   * @param {number} TTL in seconds
    * @param {(session: Session) => Promise<void>} work
    * @returns {Promise<boolean>} false if the lease was lost
    */
-  static async run(work) {
-    const TTL = Number(process.env.LEASE_TTL || 10);
-    if (!Number.isInteger(TTL) || TTL <= 0) {
-      throw new Refused('LEASE_TTL must be a positive number of seconds, such as 10');
-    }
-    const session = new Session();
-    await session.#extend((client) => client.leaseClient.leaseGrant({ TTL }));
-    session.#renew((TTL * 1000) / 3).catch(() => (session.deadline = 0));
+  static async run(etcd, TTL, work) {
+    etcd.signal.throwIfAborted();
+    const session = new Session(etcd.connection, etcd.signal);
+    etcd.signal.addEventListener('abort', session.#end);
     try {
+      await session.#extend((client) => client.leaseClient.leaseGrant({ TTL }));
+      session.#renew((TTL * 1000) / 4).catch(session.#end);
       await work(session);
       return true;
     } catch (error) {
-      if (error instanceof Lost) return false;
+      etcd.signal.throwIfAborted();
+      if (error instanceof Lost || session.signal.aborted) return false;
       throw error;
     } finally {
-      session.signal = AbortSignal.abort(new Lost());
-      // This also runs while the program stops. If no member answers, the lease expires by itself.
-      await new Etcd(performance.now() + 2 * TIMEOUT, new AbortController().signal)
-        .call((client) => client.leaseClient.leaseRevoke({ ID: session.lease }))
-        .catch(() => {});
+      etcd.signal.removeEventListener('abort', session.#end);
+      session.#end();
+      clearTimeout(session.#timer);
+      const ID = session.lease;
+      // If this fails, the lease expires by itself.
+      const revoke = () => session.briefly().call((c) => c.leaseClient.leaseRevoke({ ID }));
+      if (ID !== '0') await revoke().catch(() => {});
+    }
+  }
+
+  /**
+   * Repeats the work with a new lease whenever it returns or fails, until a refusal or the signal.
+   * @type {(...args: Parameters<typeof Session.run>) => Promise<never>}
+   */
+  static async forever(etcd, ttl, work) {
+    for (;;) {
+      await Session.run(etcd, ttl, work).catch((error) => {
+        if (error instanceof Refused || etcd.signal.aborted) throw error;
+        console.error('starting again with a new lease after', JSON.stringify(String(error)));
+      });
+      await etcd.sleep(RESTART);
     }
   }
 
@@ -50,7 +74,8 @@ export class Session extends Etcd {
     });
     if (Number(TTL) <= 0) throw new Lost();
     this.lease = ID;
-    this.deadline = sent + Number(TTL) * 1000;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(this.#end, sent + (Number(TTL) * 1000 * 3) / 4 - performance.now());
   }
 
   /** @param {number} interval */

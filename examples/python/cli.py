@@ -1,11 +1,12 @@
-"""What the programs need as commands: arguments, output, signals and exit codes."""
+"""What the programs need as commands: arguments, settings, output, signals and exit codes."""
 
 import json
+import os
 import signal
 import sys
 from collections.abc import Callable
 
-from connect import Refused
+from connect import Connection, Refused
 
 
 def say(*words: object) -> None:
@@ -13,7 +14,21 @@ def say(*words: object) -> None:
 
 
 def quote(value: object) -> str:
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=True)
+    text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=True)
+    return text.encode(errors="backslashreplace").decode()  # Bytes that are not UTF-8.
+
+
+def connect() -> Connection:
+    endpoints = (os.getenv("ETCDCTL_ENDPOINTS") or "127.0.0.1:2379").replace(" ", "").split(",")
+    settings = (os.getenv(f"ETCDCTL_{name}", "") for name in ("USER", "CACERT", "CERT", "KEY"))
+    return Connection(endpoints, *settings)
+
+
+def ttl() -> int:
+    seconds = os.getenv("LEASE_TTL") or "10"
+    if not seconds.isdecimal() or int(seconds) == 0:
+        raise Refused("LEASE_TTL must be a positive number of seconds, such as 10")
+    return int(seconds)
 
 
 def run(commands: dict[str, Callable[..., None]]) -> None:

@@ -5,15 +5,13 @@ So only its `post` is used here, with the JSON form of etcd's API.
 """
 
 import base64
-import functools
 import json
+import logging
 import math
-import os
 import ssl
-import sys
+import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, TypeVar
 from urllib.parse import SplitResult, urlsplit
 
@@ -27,6 +25,7 @@ REFUSALS = {3, 7, 9, 11}  # gRPC's invalid argument, denied, failed precondition
 
 Json = dict[str, Any]
 T = TypeVar("T")
+log = logging.getLogger("etcd")
 
 
 class Refused(Exception):
@@ -34,7 +33,7 @@ class Refused(Exception):
 
 
 class Lost(Exception):
-    """The deadline has passed, or the lease has ended."""
+    """The lease is ending, or another deadline has passed."""
 
 
 def encode(text: str) -> str:
@@ -42,7 +41,7 @@ def encode(text: str) -> str:
 
 
 def decode(data: str) -> str:
-    return base64.b64decode(data).decode(errors="replace")
+    return base64.b64decode(data).decode(errors="surrogateescape")
 
 
 def under(prefix: str) -> Json:
@@ -83,58 +82,55 @@ def explain(error: Exception) -> tuple[int, str]:
         return 0, " ".join(text.split())
 
 
-@dataclass
 class Connection:
-    """The member in use and its login, which all threads share."""
+    """The member in use and its login, which threads may share. `user` is "name:password"."""
 
-    endpoints: list[SplitResult]
-    http: requests.Session
-    user: str
-    member: int = 0
-    logged_in: bool = False
-
-
-@functools.cache
-def connection() -> Connection:
-    http = requests.Session()
-    http.trust_env = False  # Otherwise REQUESTS_CA_BUNDLE overrides the CA, and a proxy may apply.
-    ca, cert, key = (os.getenv(f"ETCDCTL_{name}") for name in ("CACERT", "CERT", "KEY"))
-    try:
-        if ca:
-            ssl.create_default_context(cafile=ca)
-            http.verify = ca
-        if cert:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(cert, key or cert)
-            http.cert = (cert, key or cert)
-    except OSError as error:
-        raise Refused(f"check ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY: {error}") from error
-    try:
-        urls = (os.getenv("ETCDCTL_ENDPOINTS") or "http://127.0.0.1:2379").split(",")
-        endpoints = [urlsplit(url.strip()) for url in urls]
-        if not all(url.scheme in ("http", "https") and url.port for url in endpoints):
-            raise ValueError
-    except ValueError as error:
-        raise Refused("ETCDCTL_ENDPOINTS must list URLs such as http://127.0.0.1:2379") from error
-    return Connection(endpoints, http, os.getenv("ETCDCTL_USER", ""))
+    def __init__(
+        self, endpoints: list[str], user: str = "", ca: str = "", cert: str = "", key: str = ""
+    ) -> None:
+        self.user, self.member, self.logged_in = user, 0, False
+        self.http = requests.Session()
+        self.http.trust_env = False  # Or REQUESTS_CA_BUNDLE overrides the CA, and a proxy applies.
+        try:
+            if ca:
+                ssl.create_default_context(cafile=ca)
+                self.http.verify = ca
+            if cert:
+                ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(cert, key or cert)
+                self.http.cert = (cert, key or cert)
+        except OSError as error:
+            raise Refused(f"check the CA, the certificate and its key: {error}") from error
+        scheme = "https://" if ca or cert else "http://"
+        try:
+            self.endpoints = [urlsplit(url if "://" in url else scheme + url) for url in endpoints]
+            if not all(url.scheme in ("http", "https") and url.port for url in self.endpoints):
+                raise ValueError
+        except ValueError as error:
+            raise Refused("each endpoint must have a form such as 127.0.0.1:2379") from error
 
 
 class Etcd:
-    """Repeats each request until it succeeds, or until a deadline on the monotonic clock."""
+    """Repeats each request until it succeeds, `ending` is set, or a number of seconds is over."""
 
-    def __init__(self, deadline: float = math.inf) -> None:
-        self.deadline = deadline
-        self.connection = connection()
+    def __init__(self, connection: Connection, seconds: float = math.inf) -> None:
+        self.connection = connection
+        self.deadline = time.monotonic() + seconds
+        self.ending = threading.Event()
 
     def remaining(self) -> float:
         """The seconds until the deadline. Raises Lost after it."""
         seconds = self.deadline - time.monotonic()
-        if seconds <= 0:
+        if seconds <= 0 or self.ending.is_set():
             raise Lost
         return seconds
 
     def sleep(self, seconds: float) -> None:
-        time.sleep(min(seconds, self.remaining()))
+        self.ending.wait(seconds)
         self.remaining()
+
+    def briefly(self) -> "Etcd":
+        """For cleaning up. Its requests outlast this object's end, but only by a few seconds."""
+        return Etcd(self.connection, 2 * TIMEOUT)
 
     def call(self, request: Callable[[Etcd3Client], T]) -> T:
         """A request that timed out may still take effect, so it must be safe to repeat."""
@@ -153,10 +149,12 @@ class Etcd:
                 raise Lost
             if "invalid auth token" in message or "auth store is old" in message:
                 shared.logged_in = False
-            elif code in REFUSALS:
+            elif "404 page not found" in message:
+                raise Refused(f"{url.geturl()} has no JSON API; name a member, not a gRPC proxy")
+            elif code in REFUSALS or "larger than max" in message:
                 raise Refused(f"{url.geturl()} refused the request: {message}")
             else:
-                print(f"{url.geturl()}: {message}", file=sys.stderr)
+                log.warning("%s: %s", url.geturl(), message)
                 shared.member = (member + 1) % len(shared.endpoints)
             self.sleep(PAUSE)
 

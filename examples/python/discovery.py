@@ -3,25 +3,26 @@
 import itertools
 import threading
 import time
-from contextlib import suppress
 
-from cli import quote, run, say
-from connect import Etcd, Lost, encode, put
+from cli import connect, quote, run, say, ttl
+from connect import Etcd, encode, log, put
 from follow import follow, wait
-from session import Session
+from session import Session, forever
 
 
 def register(name: str, address: str) -> None:
     key = f"/examples/services/{name}/{address}"
-    while True:  # A lost lease takes the key with it, so register again with a new lease.
-        with suppress(Lost), Session() as session:
-            session.txn([], put(key, address, session.lease))
-            say("registered")
-            while True:
-                kvs, revision = session.read({"key": encode(key)})
-                if not kvs:
-                    break
-                wait(session, {"key": encode(key)}, revision)
+
+    def stay_listed(session: Session) -> None:
+        session.txn([], put(key, address, session.lease))
+        say("registered")
+        while True:
+            kvs, revision = session.read({"key": encode(key)})
+            if not kvs:
+                return
+            wait(session, {"key": encode(key)}, revision)
+
+    forever(connect(), ttl(), stay_listed)  # A lost lease takes the key with it.
 
 
 def call(name: str) -> None:
@@ -31,11 +32,14 @@ def call(name: str) -> None:
         for turn in itertools.count():
             # While the cluster is unreachable, the last known instances stay in use.
             if live := addresses:
-                say("call", quote(live[turn % len(live)]))  # Your request goes here.
+                try:
+                    say("call", quote(live[turn % len(live)]))  # Your request goes here.
+                except Exception as error:
+                    log.warning("the call failed: %r", error)
             time.sleep(0.2)
 
     threading.Thread(target=call_in_turn, daemon=True).start()
-    for instances, _ in follow(Etcd(), f"/examples/services/{name}/"):
+    for instances, _ in follow(Etcd(connect()), f"/examples/services/{name}/"):
         addresses = sorted(instances.values())
 
 

@@ -1,10 +1,8 @@
 """Works while it is the leader, and campaigns again when it no longer is."""
 
-from contextlib import suppress
-
-from cli import run, say
-from connect import Lost, put
-from session import Session
+from cli import connect, run, say, ttl
+from connect import put
+from session import Session, forever
 
 
 def lead(session: Session, name: str, candidate: str) -> None:
@@ -13,7 +11,7 @@ def lead(session: Session, name: str, candidate: str) -> None:
     try:
         say("leading", held.revision)
         while True:
-            # Your work goes here, in short steps. Both calls raise Lost at the deadline.
+            # Your work goes here. It must stop when session.ending is set.
             held.write(put(f"/examples/work/{name}", f"{candidate} {held.revision}"))
             session.sleep(0.2)
     finally:
@@ -21,9 +19,7 @@ def lead(session: Session, name: str, candidate: str) -> None:
 
 
 def campaign(name: str, candidate: str) -> None:
-    while True:
-        with suppress(Lost), Session() as session:
-            lead(session, name, candidate)
+    forever(connect(), ttl(), lambda session: lead(session, name, candidate))
 
 
 if __name__ == "__main__":

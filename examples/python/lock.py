@@ -2,7 +2,7 @@
 
 import sys
 
-from cli import run, say
+from cli import connect, run, say, ttl
 from connect import Lost, Refused, decode, encode, put
 from session import Session
 
@@ -10,7 +10,7 @@ from session import Session
 def increment(name: str, holder: str) -> None:
     counter = f"/examples/data/{name}"
     try:
-        with Session() as session:  # Leaving the block releases the lock.
+        with Session(connect(), ttl()) as session:  # Leaving the block releases the lock.
             held = session.lock(f"/examples/lock/{name}/", holder)
             say("locked", held.revision)
 
@@ -19,7 +19,7 @@ def increment(name: str, holder: str) -> None:
             if not previous.isdecimal():
                 raise Refused(f"{counter} does not start with a number; delete it")
             count = int(previous) + 1
-            session.sleep(0.2)  # Your work goes here.
+            session.sleep(0.2)  # Your work goes here. It must stop when session.ending is set.
 
             held.write(put(counter, f"{count} {holder} {held.revision}"))
             say("wrote", count)

@@ -1,53 +1,60 @@
 """A lease with its own deadline, and a lock on top. etcd3gw's own lock admits two holders."""
 
-import os
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Self
 
 from etcd3gw.client import Etcd3Client
 
-from connect import TIMEOUT, Etcd, Json, Lost, Refused, created_at, encode, post, put, under
+from connect import Connection, Etcd, Json, Lost, Refused, created_at, encode, log, post, put, under
 from follow import wait
+
+RESTART = 1.0  # Seconds between two sessions of `forever`.
 
 
 class Session(Etcd):
-    """Renews a lease during a `with` block. Its methods raise Lost once the lease may have ended.
+    """Renews a lease during a `with` block, and revokes it afterwards.
 
-    The deadline is the TTL after the last confirmed renewal was *sent*. The cluster counts from a
-    later moment, so this program gives up before another can take over.
+    When only a quarter of the TTL is certain to be left, the event `ending` is set, and the methods
+    raise Lost. The TTL counts from when the last confirmed renewal was *sent*. The cluster counts
+    from a later moment, so the work has that quarter to stop before another can take over.
     """
 
+    def __init__(self, connection: Connection, ttl: int) -> None:
+        super().__init__(connection)
+        self.ttl = ttl
+
     def __enter__(self) -> Self:
-        ttl = os.getenv("LEASE_TTL") or "10"
-        if not ttl.isdecimal() or int(ttl) == 0:
-            raise Refused("LEASE_TTL must be a positive number of seconds, such as 10")
-        self._closed = threading.Event()
-        self.lease = self.call(lambda client: self._extend(client, "lease/grant", {"TTL": ttl}))
-        threading.Thread(target=self._renew, args=[int(ttl) / 3], daemon=True).start()
+        self.lease = self.call(lambda c: self._extend(c, "lease/grant", {"TTL": self.ttl}))
+        for step in self._renew, lambda: self.sleep(self.remaining()):
+            threading.Thread(target=self._repeat, args=[step], daemon=True).start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._closed.set()
-        self.deadline = 0
-        with suppress(Lost):  # If no member answers, the lease expires by itself.
-            Etcd(time.monotonic() + 2 * TIMEOUT).post("lease/revoke", {"ID": self.lease})
+        self.ending.set()
+        with suppress(Lost, Refused):  # The lease then expires by itself.
+            self.briefly().post("lease/revoke", {"ID": self.lease})
 
     def _extend(self, client: Etcd3Client, path: str, body: Json) -> int:
         sent = time.monotonic()
         answer = post(client, path, body)
         if int(answer.get("TTL", 0)) <= 0:
             raise Lost
-        self.deadline = sent + int(answer["TTL"])
+        self.deadline = sent + int(answer["TTL"]) * 3 / 4
         return int(answer["ID"])
 
-    def _renew(self, interval: float) -> None:
+    def _renew(self) -> None:
+        self.sleep(self.ttl / 4)
+        self.call(lambda c: self._extend(c, "lease/keepalive", {"ID": self.lease}))
+
+    def _repeat(self, step: Callable[[], None]) -> None:
         with suppress(Lost, Refused):
-            while not self._closed.wait(interval):
-                self.call(lambda c: self._extend(c, "lease/keepalive", {"ID": self.lease}))
-        self.deadline = 0
+            while True:
+                step()
+        self.ending.set()
 
     def lock(self, prefix: str, value: str) -> "Held":
         """Waits until this session has the oldest key under a prefix, and holds it to its end."""
@@ -75,3 +82,16 @@ class Held:
         """Writes only while the lock is held. A paused program can miss its own deadline."""
         if not self.session.txn([created_at(self.key, self.revision)], *operations):
             raise Lost
+
+
+def forever(connection: Connection, ttl: int, work: Callable[[Session], None]) -> None:
+    """Repeats the work with a new lease whenever it returns or fails. Only a refusal ends this."""
+    while True:
+        try:
+            with Session(connection, ttl) as session:
+                work(session)
+        except Refused:
+            raise
+        except Exception as error:
+            log.warning("starting again with a new lease after %r", error)
+        time.sleep(RESTART)

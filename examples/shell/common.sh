@@ -1,22 +1,29 @@
 # shellcheck shell=bash
 # The parts that the examples share. They need bash 4.4, jq, timeout and `quorate` in PATH.
 # `quorate ctl` itself reads ETCDCTL_ENDPOINTS, ETCDCTL_USER, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY,
-# tries all endpoints, logs in, and gives each request a timeout, except for a transaction.
+# tries all endpoints, and logs in.
 
-set -uo pipefail
-hash jq timeout quorate || exit 1
-ttl=${LEASE_TTL:-10}
+REFUSED=77 # the status if the settings or the request are wrong, so that another attempt would not help
+LOST=75    # the status if a lease has ended
+child='' lease=''
 
-usage() {
-  echo "usage: $0 $1" >&2
-  exit 2
+# Sends one request. Its status is 1 if another attempt may succeed.
+ctl() {
+  local error status=0 refusals='permission denied|authentication failed|user name is empty|too large|larger than max'
+  { error=$(timeout --foreground 5 quorate ctl "$@" 2>&1 >&5); } 5>&1 || status=$?
+  ((status != 0)) || return 0
+  printf '%s\n' "${error:-no answer in time}" >&2
+  [[ $error != *'lease not found'* ]] || return $LOST
+  [[ $status != @(3|128) && ! $error =~ $refusals ]] || return $REFUSED
+  return 1
 }
 
-# Repeats a command until it succeeds, or the script has ended. Repeating the command must be harmless.
+# Repeats a request while its status is 1 and the script runs. Repeating it must be harmless.
 retry() {
+  local status
   until "$@"; do
-    sleep 0.5
-    kill -0 $$ 2>/dev/null || exit
+    status=$?
+    ((status == 1)) && sleep 0.5 && kill -0 $$ 2>/dev/null || return $status
   done
 }
 
@@ -29,14 +36,25 @@ quote() {
 # After an error, the requests may or may not have been applied.
 txn() {
   local answer
-  answer=$(printf '%s\n\n%s\n\n\n' "$1" "$2" | timeout --foreground 5 quorate ctl txn) &&
+  answer=$(printf '%s\n\n%s\n\n\n' "$1" "$2" | ctl txn) &&
     echo "${answer%%$'\n'*}"
 }
 
 # fenced REQUESTS: like txn, if this program still holds the lock of `quorate ctl lock`.
-fence=${ETCD_LOCK_KEY:+"create($(quote "$ETCD_LOCK_KEY")) = \"$ETCD_LOCK_CREATE_REV\""}
 fenced() {
-  txn "${fence:?}" "$1"
+  txn "create($(quote "$ETCD_LOCK_KEY")) = \"$ETCD_LOCK_CREATE_REV\"" "$1"
+}
+
+# writable KEY: waits for a member, and fails if the user may not write the key. Changes nothing.
+writable() {
+  retry txn "create($(quote "$1")) < \"0\"" "put -- $(quote "$1") \"\"" >/dev/null
+}
+
+# locked NAME TTL COMMAND...: replaces this subshell by a command under a lock. The command and its
+# children get SIGTERM when a quarter of the TTL is left, and are killed before the lock can pass on.
+locked() {
+  # The key of an enclosing lock would take precedence.
+  exec env -u ETCD_LOCK_KEY quorate ctl lock "$1" --ttl "$2" --stop-on-loss -- "${@:3}"
 }
 
 # Makes the last background command the $child, which must not outlive this script: an orphan would
@@ -46,32 +64,12 @@ adopt() {
   exec 4> >(read -r _; kill "$child" 2>/dev/null)
 }
 
-# Starts a command in the background, as $child. Its output can be read from descriptor 3.
-start() {
-  exec 3< <(exec "$@")
-  adopt
-}
-
-# Gets a lease, as $lease. $child renews the lease, and exits when it is lost.
-open_session() {
-  read -r _ lease _ <<<"$(retry quorate ctl lease grant "$ttl")"
-  quorate ctl lease keep-alive "$lease" >/dev/null &
-  adopt
-}
-
 # Stops $child, and revokes $lease. A lease that cannot be revoked expires.
 clean_up() {
   [[ -z $child ]] || { kill "$child" && wait "$child"; } 2>/dev/null
   exec 4>&-
-  [[ -z $lease ]] || quorate ctl lease revoke "$lease" >/dev/null
+  [[ -z $lease ]] || ctl lease revoke "$lease" >/dev/null
   child='' lease=''
-}
-
-# SIGTERM has no trap of its own, which would have to wait for the end of the current command.
-clean_up_at_exit() {
-  child='' lease=''
-  trap clean_up EXIT
-  trap 'exit 130' INT
 }
 
 # Reads a record of `follow` into $revision and $state. A record begins with its size, because bash
@@ -95,16 +93,18 @@ follow() {
     def set($kv): .[$kv.key | @base64d | ltrimstr($prefix)] = ($kv.value // "" | @base64d);
     def unset($kv): del(.[$kv.key | @base64d | ltrimstr($prefix)]);
     def record($revision): tostring | "\($revision) \(utf8bytelength)\n\(.)";'
-  clean_up_at_exit
+  child='' lease=''
   while true; do
     if [[ $state == missed ]]; then
-      receive < <(retry quorate ctl get --prefix "$prefix" -w json | jq -j --arg prefix "$prefix" "$definitions"'
-        .header.revision as $revision | reduce .kvs[]? as $kv ({}; set($kv)) | record($revision)') || exit
+      receive < <(retry ctl get --prefix "$prefix" -w json | jq -j --arg prefix "$prefix" "$definitions"'
+        .header.revision as $revision | reduce .kvs[]? as $kv ({}; set($kv)) | record($revision)') || return
       send
     fi
     # The watch reconnects by itself. It ends after a compaction, or if its member has no leader.
-    start quorate ctl watch --prefix "$prefix" --rev $((revision + 1)) -w json
+    exec 3< <(exec quorate ctl watch --prefix "$prefix" --rev $((revision + 1)) -w json)
+    adopt
     while receive; do send; done < <(
+      exec 4>&-
       jq -jnR --unbuffered --arg prefix "$prefix" --slurpfile known <(echo "$state") "$definitions"'
         # The events of one transaction share a revision, and are shown together.
         def changes: if .CompactRevision > 0 then null else .Events // [] | group_by(.kv.mod_revision)[] end;
@@ -112,8 +112,7 @@ follow() {
           reduce $events[]? as {$type, $kv} (.; if $type == 1 then unset($kv) else set($kv) end);
           if $events then record($events[0].kv.mod_revision) else "missed" | record(0) end)' <&3)
     clean_up
+    retry ctl get --prefix "$prefix" --limit 1 --keys-only >/dev/null || return # the watch may have been refused
     sleep 0.5
   done
 }
-
-clean_up_at_exit

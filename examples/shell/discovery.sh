@@ -1,18 +1,25 @@
 #!/usr/bin/env bash
 # Keeps an instance of a service registered, or calls the live instances in turn.
-# shellcheck source-path=SCRIPTDIR source=common.sh
-source "$(dirname "$0")/common.sh"
+# shellcheck source-path=SCRIPTDIR source=cli.sh
+source "$(dirname "$0")/cli.sh"
 
 register() {
-  local key=/examples/services/$1/$2 missing
+  local key=/examples/services/$1/$2 missing granted answer
   missing="create($(quote "$key")) = \"0\""
   while true; do
-    open_session
-    if quorate ctl put --lease "$lease" -- "$key" "$2" >/dev/null; then
-      echo registered
-      # Until the lease is lost or the key is deleted.
-      while kill -0 "$child" 2>/dev/null && [[ $(txn "$missing" '') != SUCCESS ]]; do sleep 1; done
-    fi
+    granted=$(retry ctl lease grant "$ttl") || return 1
+    read -r _ lease _ <<<"$granted"
+    quorate ctl lease keep-alive "$lease" >/dev/null & # exits when the lease is lost
+    adopt
+    retry ctl put --lease "$lease" -- "$key" "$2" >/dev/null && echo registered
+    (($? != REFUSED)) || return 1
+    # Until the lease is lost or the key is deleted.
+    while kill -0 "$child" 2>/dev/null; do
+      answer=$(txn "$missing" '')
+      (($? != REFUSED)) || return 1
+      [[ $answer != SUCCESS ]] || break
+      sleep 1
+    done
     clean_up
     sleep 0.5
   done
@@ -27,7 +34,7 @@ call() {
       receive <&3 || exit 1
       [[ $state == missed ]] || mapfile -t live < <(jq '.[]' <<<"$state")
     done
-    ((${#live[@]} == 0)) || echo "call ${live[turn % ${#live[@]}]}" # your request goes here
+    ((${#live[@]} == 0)) || echo "call ${live[turn % ${#live[@]}]}" # Your request goes here.
     sleep 0.2
   done
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Works only while it is the leader, and campaigns again after a loss.
-# shellcheck source-path=SCRIPTDIR source=common.sh
-source "$(dirname "$0")/common.sh"
+# shellcheck source-path=SCRIPTDIR source=cli.sh
+source "$(dirname "$0")/cli.sh"
 (($# >= 2)) || usage 'NAME ID'
 name=$1 id=$2
 
@@ -11,8 +11,8 @@ lead() {
   # The value of the oldest key tells observers who leads.
   [[ $(retry fenced "put --ignore-lease -- $(quote "$ETCD_LOCK_KEY") $(quote "$id")") == SUCCESS ]] || return
   echo "leading $ETCD_LOCK_CREATE_REV"
-  until [[ $(fenced "$work") == FAILURE ]]; do
-    sleep 0.2 # your work goes here
+  while [[ $(retry fenced "$work") == SUCCESS ]]; do
+    sleep 0.2 || return # Your work goes here. It must stop at SIGTERM.
   done
 }
 
@@ -22,10 +22,10 @@ if [[ ${3:-} == --leading ]]; then
   exit
 fi
 
-unset ETCD_LOCK_KEY # or the key of an enclosing lock would take precedence
-while true; do
+while writable "/examples/leader/$name/" && writable "/examples/work/$name"; do
   # Runs this script again as the leader, and stops it before another candidate can lead.
-  start quorate ctl lock "/examples/leader/$name" --ttl "$ttl" --stop-on-loss -- "$BASH" "$0" "$name" "$id" --leading
+  exec 3< <(locked "/examples/leader/$name" "$ttl" "$BASH" "$0" "$name" "$id" --leading)
+  adopt
   # The leader may be killed, so its end is reported from here.
   if read -r line <&3; then
     echo "$line"
@@ -33,5 +33,6 @@ while true; do
     echo stopped
   fi
   clean_up
-  sleep 0.5
+  sleep 1
 done
+exit 1

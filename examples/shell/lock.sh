@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # Increments a counter under a lock.
-# shellcheck source-path=SCRIPTDIR source=common.sh
-source "$(dirname "$0")/common.sh"
+# shellcheck source-path=SCRIPTDIR source=cli.sh
+source "$(dirname "$0")/cli.sh"
 (($# >= 2)) || usage 'NAME ID'
 name=$1 id=$2
 
 increment() {
   local counter=/examples/data/$name count value
   echo "locked $ETCD_LOCK_CREATE_REV"
-  value=$(retry quorate ctl get "$counter" --print-value-only) || return
+  value=$(retry ctl get "$counter" --print-value-only) || return
   count=${value%% *}
-  [[ $count =~ ^[0-9]*$ ]] || return # bash would run any other text as an expression
-  count=$((count + 1))
-  sleep 0.2 # your work goes here
+  [[ $count =~ ^[0-9]*$ ]] || die "$counter does not start with a number; delete it" # bash would run other text
+  count=$((10#0$count + 1))
+  sleep 0.2 || return # Your work goes here. It must stop at SIGTERM.
   value="$count $id $ETCD_LOCK_CREATE_REV"
   [[ $(retry fenced "put $(quote "$counter") $(quote "$value")") == SUCCESS ]] && echo "wrote $count"
 }
@@ -22,8 +22,7 @@ if [[ ${3:-} == --locked ]]; then
   exit
 fi
 
-unset ETCD_LOCK_KEY # or the key of an enclosing lock would take precedence
 # Runs this script again under the lock, and stops it before the lock can pass to another holder.
-quorate ctl lock "/examples/lock/$name" --ttl "$ttl" --stop-on-loss -- "$BASH" "$0" "$name" "$id" --locked &
+locked "/examples/lock/$name" "$ttl" "$BASH" "$0" "$name" "$id" --locked &
 adopt
 wait "$child" || { echo lost && exit 1; }

@@ -1,50 +1,107 @@
 #!/usr/bin/env bash
 # Adds an element to a queue, or works on the elements.
-# shellcheck source-path=SCRIPTDIR source=common.sh
-source "$(dirname "$0")/common.sh"
+# shellcheck source-path=SCRIPTDIR source=cli.sh
+source "$(dirname "$0")/cli.sh"
 queue=/examples/queue/${2:-}
 
-# Stores an element, unless its ID is already waiting or done.
+ATTEMPTS_MAX=5 # the pauses between them last 2, 4, 8 and 16 seconds
+ROOM=4096      # bytes for an error, and for the rest of a worker's transaction
+
+# process ID VALUE: an exit status other than 0 is a failure.
+process() {
+  sleep 0.1 # Your work goes here. It must stop at SIGTERM.
+}
+
 put() {
-  local item result
-  item=$(quote "$queue/items/$1") result=$(quote "$queue/done/$1")
-  retry txn "create($item) = \"0\"
-             create($result) = \"0\"" "put -- $item $(quote "$2")" >/dev/null
+  local item=$queue/items/$1 key absent=()
+  # If one of the keys exists, the element was stored before. The last key never exists. It makes
+  # this request larger than any of a worker, so the cluster refuses what could not be finished.
+  for key in "$queue"/{items,done,failed}/"$1" "$item$item$item$(printf "%${ROOM}s" '')"; do
+    absent+=("create($(quote "$key")) = \"0\"")
+  done
+  retry txn "$(printf '%s\n' "${absent[@]}")" "put -- $(quote "$item") $(quote "$2")" >/dev/null || return 1
   echo stored
 }
 
-# Works on the oldest unclaimed element, if there is one. Fails if a claim may be left behind.
-next() {
-  local items created id item claim result value answer
-  # One line for each element. jq quotes the texts, so they contain no tab or newline.
-  items=$(retry quorate ctl get --prefix "$queue/items/" --sort-by CREATE -w json | jq -r --arg queue "$queue" '
-    .kvs[]? | (.key | @base64d | ltrimstr("\($queue)/items/")) as $id
-    | [.create_revision, $id, "\($queue)/\("items", "claims", "done")/\($id)", (.value // "" | @base64d)]
-    | map(tojson) | join("\t")') || return
-  while IFS=$'\t' read -r created id item claim result value && [[ $created ]]; do
-    answer=$(txn "create($item) = \"$created\"
-                  create($claim) = \"0\"" "put --lease $lease $claim \"\"") || return
-    [[ $answer == SUCCESS ]] || continue
-    sleep 0.1 # your work goes here; if this worker fails, another one repeats it
-    answer=$(txn "lease($claim) = \"$lease\"" "del $item
-                                               del $claim
-                                               put -- $result $value")
-    [[ $answer == SUCCESS ]] && echo "done $id"
-    return
-  done <<<"$items"
-  sleep 0.5
+# IDs and values are kept with each byte as \xNN, which a transaction and printf read exactly.
+# ids KIND [FLAG...]: prints "=" and the ID of each key of a kind, the oldest first.
+ids() {
+  local LC_ALL=C prefix=$queue/$1/
+  retry ctl get --prefix "$prefix" --sort-by CREATE --order ASCEND --keys-only --hex "${@:2}" |
+    sed '/^$/d' | cut -c $((4 * ${#prefix} + 1))- | sed 's/^/=/'
 }
 
+# value_of QUOTED_KEY
+value_of() {
+  printf '\nget -- %s\n\n\n' "$1" | ctl txn --hex | sed -n 4p
+}
+
+attempt() {
+  local at answer before number value id text pause kind='done' error='its workers crashed or were cut off'
+  at=$(quote "$queue")
+  at=${at%\"} # without the closing quote
+  local item="$at/items/$1\"" claim="$at/claims/$1\"" attempts="$at/attempts/$1\""
+  local mine="lease($claim) = \"$session\"" finish="del $item"$'\n'"del $claim"$'\n'"del $attempts"
+  before=$(retry value_of "$attempts") || return
+  printf -v before %b "$before"
+  [[ $before =~ ^[1-9][0-9]{0,8}$ ]] || before=0 # bash would run any other text as an expression
+  number=$((before + 1)) undo=("$mine" "put $attempts $before")
+  # The element stays in the queue. The attempt is counted first, in case it kills the worker.
+  answer=$(txn "create($item) > \"0\"
+                create($claim) = \"0\"" "put --lease $session $claim \"\"
+                                         put $attempts $number") || return
+  [[ $answer == SUCCESS ]] || return 0
+  value=$(retry value_of "$item") || return
+  printf -v id %b "$1"
+  printf -v text %b "$value"
+  if ((number <= ATTEMPTS_MAX)); then
+    (process "$id" "$text") && error='' || error="exit status $?"
+  fi
+  if [[ $error ]]; then
+    echo "attempt $number at $(quote "$id") failed: $error" >&2
+    if ((number < ATTEMPTS_MAX)); then
+      # The claim moves to a lease that nobody renews, and so ends after the pause.
+      answer=$(retry ctl lease grant $((2 ** number))) && read -r _ pause _ <<<"$answer" &&
+        retry txn "$mine" "put --lease $pause $claim \"\"" >/dev/null && sleep 0.2
+      return
+    fi
+    kind=failed finish+=$'\n'"put $at/errors/$1\" \"$error\""
+  fi
+  answer=$(retry txn "$mine" "$finish"$'\n'"put -- $at/$kind/$1\" \"$value\"") || return
+  [[ $answer != SUCCESS ]] || echo "$kind $(quote "$id")"
+}
+
+# Runs under a lock of its own, whose lease also holds the claims.
 work() {
+  local taken items oldest
+  session=${ETCD_LOCK_KEY##*/} undo=()
+  trap '((${#undo[@]} == 0)) || txn "${undo[@]}" >/dev/null' EXIT # a clean stop is no attempt
   while true; do
-    open_session
-    while kill -0 "$child" 2>/dev/null && next; do :; done
-    clean_up # returns a claimed element to the queue
+    taken=$(ids claims) && items=$(ids items --limit $(($(grep -c = <<<"$taken") + 1))) || return
+    if oldest=$(grep -m1 -vxFf <(echo "$taken") <<<"$items") && [[ $oldest ]]; then
+      attempt "${oldest#=}" || return
+      undo=()
+    else
+      sleep 0.5
+    fi
   done
+}
+
+serve() {
+  while writable "$queue/workers/"; do
+    locked "$queue/workers/$HOSTNAME-$$-$RANDOM" "$ttl" "$BASH" "$0" work "$1" --locked &
+    adopt
+    wait "$child"
+    (($? != REFUSED)) || break
+    clean_up
+    sleep 1
+  done
+  return 1
 }
 
 case ${1:-}/$# in
 put/4) put "$3" "$4" ;;
-work/2) work ;;
+work/2) serve "$2" ;;
+work/3) if [[ $3 == --locked ]]; then work; else usage 'work NAME'; fi ;;
 *) usage 'put NAME ID VALUE | work NAME' ;;
 esac

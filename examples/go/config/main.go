@@ -2,28 +2,32 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"log"
-	"os"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/examples/internal/cli"
 	"quorate/examples/internal/store"
 )
 
-func main() {
-	if len(os.Args) != 2 {
-		log.Fatal("usage: config NAME")
-	}
-	ctx, client := store.Connect()
-	for keys, missed := range store.Follow(ctx, client, "/examples/config/"+os.Args[1]+"/") {
+func main() { cli.Run(cli.Commands{"NAME": show}) }
+
+func show(ctx context.Context, client *clientv3.Client, args []string) error {
+	return store.Follow(ctx, client, "/examples/config/"+args[0]+"/", func(config map[string]string, missed bool) {
 		if missed {
 			fmt.Println("missed")
 		}
-		config := map[string]string{}
-		for name, kv := range keys {
-			config[name] = string(kv.Value)
+		if err := store.Try(func() error { return apply(config) }); err != nil {
+			log.Printf("the settings were not applied: %q", err)
 		}
-		text, _ := json.Marshal(config) // a map of strings always has a JSON form
-		fmt.Printf("config %s\n", text)
-	}
+	})
+}
+
+func apply(config map[string]string) error {
+	text, err := json.Marshal(config)
+	fmt.Printf("config %s\n", text) // Apply the settings here.
+	return err
 }

@@ -3,33 +3,31 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"log"
-	"os"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"quorate/examples/internal/cli"
 	"quorate/examples/internal/store"
 )
 
-func main() {
-	if len(os.Args) != 3 {
-		log.Fatal("usage: lock NAME ID")
-	}
-	ctx, client := store.Connect()
-	if err := increment(ctx, client, os.Args[1], os.Args[2]); err != nil {
-		fmt.Println("lost")
-		log.Fatal(err)
-	}
-}
+func main() { cli.Run(cli.Commands{"NAME ID": run}) }
 
-func increment(ctx context.Context, client *clientv3.Client, name, id string) error {
-	session, err := store.NewSession(ctx, client)
+func run(ctx context.Context, client *clientv3.Client, args []string) error {
+	session, err := store.NewSession(ctx, client, cli.TTL())
 	if err != nil {
 		return err
 	}
 	defer session.Close() // releases the lock
+	if err = increment(session, args[0], args[1]); errors.Is(err, store.ErrLost) {
+		fmt.Println("lost")
+	}
+	return err
+}
+
+func increment(session *store.Session, name, id string) error {
 	lock, err := session.Acquire("/examples/lock/"+name+"/", id)
 	if err != nil {
 		return err
@@ -37,9 +35,7 @@ func increment(ctx context.Context, client *clientv3.Client, name, id string) er
 	fmt.Println("locked", lock.Revision)
 
 	counter, count := "/examples/data/"+name, 0
-	old, err := store.Retry(session.Ctx, func(ctx context.Context) (*clientv3.GetResponse, error) {
-		return client.Get(ctx, counter)
-	})
+	old, err := session.Get(counter)
 	if err != nil {
 		return err
 	}
@@ -48,10 +44,8 @@ func increment(ctx context.Context, client *clientv3.Client, name, id string) er
 			return fmt.Errorf("%q does not begin with a number: %w", counter, err)
 		}
 	}
-	// Your work goes here. It must stop when session.Ctx ends.
-	if !store.Sleep(session.Ctx, 200*time.Millisecond) {
-		return store.ErrLost
-	}
+	store.Sleep(session.Ctx, 200*time.Millisecond) // Your work goes here. It must stop when session.Ctx ends.
+
 	if err := lock.Put(counter, fmt.Sprintf("%d %s %d", count+1, id, lock.Revision)); err != nil {
 		return err
 	}

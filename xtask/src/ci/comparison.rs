@@ -32,7 +32,7 @@ const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
 /// [`run_alone`].
 const SKIP: &str = "-skip=^Test(NoRequestGrows|Cluster3[45]|PreflightCluster34|EtcdSuite|\
                     DataDirDowngradesTo35|DataDirOfEtcd38|StartsOnDataDirsOfOlderEtcd|CtlAPI2$|\
-                    ExamplesSurviveFaults)";
+                    Examples(SurviveFaults|DoRealWork))";
 
 /// The tests that these pages name never get another chance.
 const GUARANTEES: &str = concat!(

@@ -19,11 +19,12 @@ pub(super) fn install(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(script(root, &["build", "python", "java", "node"]).run(root)?))
 }
 
-/// Runs the test. It starts dozens of programs with leases of a few seconds, so it does not run
+/// Runs the tests. They start dozens of programs with leases of a few seconds, so they do not run
 /// beside the comparisons.
 pub(super) fn test(root: &Path) -> Result<Outcome> {
     need!(["go", "python3", "mvn", "npm", "jq"]);
-    Ok(Outcome::Done(super::comparison::run_alone(root, "^TestExamplesSurviveFaults$")?))
+    let tests = "^(TestExamplesSurviveFaults|TestExamplesDoRealWork)$";
+    Ok(Outcome::Done(super::comparison::run_alone(root, tests)?))
 }
 
 /// Runs the usual linters of each language.

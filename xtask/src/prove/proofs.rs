@@ -626,8 +626,13 @@ pub(super) const PROOFS: &[Proof] = &[
                 restarts, killed and frozen members, lost leases, compactions and expired tokens, \
                 on Quorate and on etcd. No two holders write, no change is missed silently, no \
                 element is lost, and every live service is listed again. A naive program for each \
-                job is rejected.",
-        commands: &[BUILD, compat!("^TestExamplesSurviveFaults$", &[SCALE])],
+                job is rejected. Long work is told before its lock ends, failing work stops \
+                nothing else, and no program repeats a refusal.",
+        commands: &[
+            BUILD,
+            compat!("^(TestExamplesDoRealWork|TestCtlLockOutlastsLeftovers)$", &[]),
+            compat!("^TestExamplesSurviveFaults$", &[SCALE]),
+        ],
     },
     Proof {
         name: "kubernetes-storage",

@@ -2,19 +2,17 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log"
-	"os"
-	"os/signal"
 	"strings"
-	"syscall"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 const (
@@ -22,65 +20,72 @@ const (
 	retryPause  = 200 * time.Millisecond
 )
 
-// Connect waits for a member and logs in. The context ends at SIGINT or SIGTERM.
-func Connect() (context.Context, *clientv3.Client) {
-	endpoints := cmp.Or(os.Getenv("ETCDCTL_ENDPOINTS"), "http://127.0.0.1:2379")
-	config := clientv3.Config{
-		Endpoints:   strings.Split(endpoints, ","),
-		DialTimeout: callTimeout,
-		// Without pings, a watch would stay on a frozen member for ever.
-		DialKeepAliveTime:    10 * time.Second,
-		DialKeepAliveTimeout: callTimeout,
-	}
-	config.Username, config.Password, _ = strings.Cut(os.Getenv("ETCDCTL_USER"), ":")
-	files := transport.TLSInfo{
-		TrustedCAFile: os.Getenv("ETCDCTL_CACERT"),
-		CertFile:      os.Getenv("ETCDCTL_CERT"),
-		KeyFile:       os.Getenv("ETCDCTL_KEY"),
-	}
-	if files.TrustedCAFile != "" || !files.Empty() {
-		var err error
-		if config.TLS, err = files.ClientConfig(); err != nil {
-			log.Fatalf("check ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY: %v", err)
-		}
-	}
-	client, _ := Retry(context.Background(), func(context.Context) (*clientv3.Client, error) {
-		return clientv3.New(config)
-	})
-	ctx, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	return ctx, client
+// ErrRefused means that the settings or the request are wrong, so another attempt would not help.
+var ErrRefused = errors.New("the cluster refused the request")
+
+// Connect adds timeouts to the configuration, and logs in as soon as a member answers.
+func Connect(ctx context.Context, config clientv3.Config) (*clientv3.Client, error) {
+	config.DialTimeout = callTimeout
+	// Without pings, a watch would stay on a frozen member for ever.
+	config.DialKeepAliveTime, config.DialKeepAliveTimeout = 10*time.Second, callTimeout
+	return Retry(ctx, func(context.Context) (*clientv3.Client, error) { return clientv3.New(config) })
 }
 
-// Retry repeats a call until it succeeds, and fails only when ctx ends. An attempt that timed out
-// may still take effect, so the call must be safe to repeat.
-func Retry[T any](ctx context.Context, call func(context.Context) (T, error)) (T, error) {
-	for {
+// Retry repeats a call until it succeeds, is refused, or ctx ends. An attempt that timed out may
+// still take effect, so the call must be safe to repeat.
+func Retry[T any](ctx context.Context, call func(context.Context) (T, error)) (result T, err error) {
+	for err = context.Cause(ctx); err == nil; err = pauseAfter(ctx, err) {
 		attempt, cancel := context.WithTimeout(ctx, callTimeout)
-		result, err := call(attempt)
+		result, err = call(attempt)
 		cancel()
-		if err == nil || !pauseAfter(ctx, err) {
-			return result, err
+		if err == nil {
+			break
 		}
 	}
+	return result, err
 }
 
-// pauseAfter reports an error and pauses. It returns false if ctx has ended.
-func pauseAfter(ctx context.Context, err error) bool {
-	if errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, rpctypes.ErrUserEmpty) ||
-		errors.Is(err, rpctypes.ErrPermissionDenied) {
-		log.Fatalf("check ETCDCTL_USER and the user's permissions: %v", err)
+// Do sends a request with Retry.
+func Do(ctx context.Context, client *clientv3.Client, op clientv3.Op) (clientv3.OpResponse, error) {
+	return Retry(ctx, func(ctx context.Context) (clientv3.OpResponse, error) { return client.Do(ctx, op) })
+}
+
+// pauseAfter reports an error and pauses, or returns the reason not to try again.
+func pauseAfter(ctx context.Context, err error) error {
+	code := status.Code(err)
+	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		code = known.Code()
 	}
-	if ctx.Err() == nil {
-		log.Printf("trying again: %v", err)
+	says := func(text string) bool { return strings.Contains(err.Error(), text) }
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case errors.Is(err, ErrLost), says("lease not found"):
+		return ErrLost
+	case says("invalid auth token"), says("auth store is old"): // the client logs in again
+	case code == codes.InvalidArgument, code == codes.PermissionDenied, code == codes.FailedPrecondition,
+		code == codes.OutOfRange, says("larger than max"):
+		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
+	log.Printf("trying again: %v", err)
 	return Sleep(ctx, retryPause)
 }
 
-// Sleep waits for the duration. It returns false as soon as ctx ends.
-func Sleep(ctx context.Context, duration time.Duration) bool {
+// Try runs work, and turns a panic into an error.
+func Try(work func() error) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v", cause)
+		}
+	}()
+	return work()
+}
+
+// Sleep waits for the duration. It fails as soon as ctx ends.
+func Sleep(ctx context.Context, duration time.Duration) error {
 	select {
 	case <-ctx.Done():
 	case <-time.After(duration):
 	}
-	return ctx.Err() == nil
+	return context.Cause(ctx)
 }

@@ -1,40 +1,37 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log"
-	"os"
-	"strconv"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
+
+// restartPause is the time between two sessions of Forever.
+const restartPause = time.Second
 
 // ErrLost means that the lease, or a key that depended on it, can no longer be relied on.
 var ErrLost = errors.New("the lease is lost")
 
 // A Session is a lease that is renewed in the background.
 type Session struct {
-	// Ctx ends at the session's own deadline: the time at which the last confirmed renewal was
-	// sent, plus the TTL. The lease cannot expire earlier. Do all work under this context.
+	// Ctx ends when only a quarter of the TTL is certain to be left, counted from when the last
+	// confirmed renewal was sent. Do all work under this context.
 	Ctx   context.Context
 	Lease clientv3.LeaseID
 
 	client *clientv3.Client
-	cancel context.CancelFunc
+	cancel context.CancelCauseFunc
 }
 
-// NewSession grants a lease of LEASE_TTL seconds. It fails only when ctx ends.
-func NewSession(ctx context.Context, client *clientv3.Client) (*Session, error) {
-	seconds, err := strconv.ParseInt(cmp.Or(os.Getenv("LEASE_TTL"), "10"), 10, 32)
-	if err != nil || seconds < 1 {
-		log.Fatal("set LEASE_TTL to a positive number of seconds")
-	}
+// NewSession grants a lease of a number of seconds.
+func NewSession(ctx context.Context, client *clientv3.Client, seconds int64) (*Session, error) {
 	var sent time.Time
 	lease, err := Retry(ctx, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
 		sent = time.Now()
@@ -44,14 +41,32 @@ func NewSession(ctx context.Context, client *clientv3.Client) (*Session, error) 
 		return nil, err
 	}
 	s := &Session{Lease: lease.ID, client: client}
-	s.Ctx, s.cancel = context.WithCancel(ctx)
+	s.Ctx, s.cancel = context.WithCancelCause(ctx)
 	ttl := time.Duration(lease.TTL) * time.Second
-	deadline := time.AfterFunc(time.Until(sent.Add(ttl)), s.cancel)
+	deadline := time.AfterFunc(time.Until(sent.Add(ttl*3/4)), func() { s.cancel(ErrLost) })
 	go func() {
-		for pauseAfter(s.Ctx, s.renew(ttl, deadline)) {
+		for pauseAfter(s.Ctx, s.renew(ttl, deadline)) == nil {
 		}
+		s.cancel(ErrLost)
 	}()
 	return s, nil
+}
+
+// Forever repeats work with a new session whenever it returns or fails, until a refusal or the end of ctx.
+func Forever(ctx context.Context, client *clientv3.Client, seconds int64, work func(*Session) error) error {
+	for ; ctx.Err() == nil; Sleep(ctx, restartPause) {
+		session, err := NewSession(ctx, client, seconds)
+		if err == nil {
+			err = Try(func() error { return work(session) })
+			session.Close()
+		}
+		if errors.Is(err, ErrRefused) {
+			return err
+		} else if err != nil && ctx.Err() == nil {
+			log.Printf("starting again with a new lease after %q", err)
+		}
+	}
+	return nil
 }
 
 // renew renews the lease on one stream, until that fails. The client's KeepAlive does not tell when
@@ -75,10 +90,9 @@ func (s *Session) renew(ttl time.Duration, deadline *time.Timer) error {
 			return err
 		}
 		if response.TTL <= 0 {
-			s.cancel()
 			return ErrLost
 		}
-		deadline.Reset(time.Until(sent.Add(ttl)))
+		deadline.Reset(time.Until(sent.Add(ttl * 3 / 4)))
 		silence.Reset(ttl / 2) // the pause, and as long again for the next answer
 		Sleep(ctx, ttl/4)
 	}
@@ -86,21 +100,32 @@ func (s *Session) renew(ttl time.Duration, deadline *time.Timer) error {
 
 // Close revokes the lease, which deletes its keys. If that fails, the lease expires by itself.
 func (s *Session) Close() {
-	s.cancel()
-	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	s.cancel(ErrLost)
+	ctx, cancel := Briefly()
 	defer cancel()
 	_, _ = s.client.Revoke(ctx, s.Lease)
 }
 
-// Txn runs a transaction that is safe to repeat, until it gets an answer or the session ends.
-func (s *Session) Txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) (*clientv3.TxnResponse, error) {
-	return Retry(s.Ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		response, err := s.client.Txn(ctx).If(conditions...).Then(then...).Else(otherwise...).Commit()
-		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-			s.cancel()
-		}
-		return response, err
-	})
+// Briefly returns a context for cleaning up after the end of a session.
+func Briefly() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), callTimeout)
+}
+
+// Get reads keys, until it gets an answer or the session ends.
+func (s *Session) Get(key string, options ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	response, err := Do(s.Ctx, s.client, clientv3.OpGet(key, options...))
+	return response.Get(), err
+}
+
+// Txn runs a transaction that is safe to repeat, and returns whether its conditions held.
+func (s *Session) Txn(conditions []clientv3.Cmp, then ...clientv3.Op) (bool, error) {
+	response, err := Do(s.Ctx, s.client, clientv3.OpTxn(conditions, then, nil))
+	return err == nil && response.Txn().Succeeded, err
+}
+
+// Wait returns when keys may have changed after a revision. The caller reads them again.
+func (s *Session) Wait(after int64, key string, options ...clientv3.OpOption) error {
+	return watch(s.Ctx, s.client, after, func([]*clientv3.Event) bool { return false }, key, options...)
 }
 
 // A Lock is the oldest key under a prefix. It is held until its session ends.
@@ -114,33 +139,35 @@ type Lock struct {
 
 // Acquire adds a leased key under the prefix, and waits until it is the oldest.
 func (s *Session) Acquire(prefix, value string) (*Lock, error) {
-	name := fmt.Sprintf("%x", s.Lease)
-	put := clientv3.OpPut(prefix+name, value, clientv3.WithLease(s.Lease))
-	if _, err := s.Txn(nil, []clientv3.Op{put}, nil); err != nil {
+	key := fmt.Sprintf("%s%x", prefix, s.Lease)
+	if _, err := s.Txn(nil, clientv3.OpPut(key, value, clientv3.WithLease(s.Lease))); err != nil {
 		return nil, err
 	}
-	for keys := range Follow(s.Ctx, s.client, prefix) {
-		own := keys[name]
-		if own == nil {
-			break
+	byAge := clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend)
+	for {
+		all, err := s.Get(prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly(), byAge)
+		if err != nil {
+			return nil, err
 		}
-		oldest := own.CreateRevision
-		for _, other := range keys {
-			oldest = min(oldest, other.CreateRevision)
+		place := slices.IndexFunc(all.Kvs, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == key })
+		if place < 0 {
+			return nil, ErrLost
+		} else if place == 0 {
+			return &Lock{Revision: all.Kvs[0].CreateRevision, key: key, session: s}, nil
 		}
-		if oldest == own.CreateRevision {
-			return &Lock{Revision: oldest, key: prefix + name, session: s}, nil
+		// A release wakes only the next in line.
+		if err := s.Wait(all.Header.Revision, string(all.Kvs[place-1].Key)); err != nil {
+			return nil, err
 		}
 	}
-	return nil, ErrLost
 }
 
 // Put is a fenced write: the store applies it only while the lock's key exists, however late the
 // request arrives. After an error the lock is lost, and an earlier attempt may have been applied.
 func (l *Lock) Put(key, value string) error {
 	held := clientv3.Compare(clientv3.CreateRevision(l.key), "=", l.Revision)
-	response, err := l.session.Txn([]clientv3.Cmp{held}, []clientv3.Op{clientv3.OpPut(key, value)}, nil)
-	if err == nil && !response.Succeeded {
+	isHeld, err := l.session.Txn([]clientv3.Cmp{held}, clientv3.OpPut(key, value))
+	if err == nil && !isHeld {
 		return ErrLost
 	}
 	return err

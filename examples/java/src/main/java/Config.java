@@ -1,4 +1,6 @@
 import java.util.Map;
+import store.Etcd;
+import store.Follow;
 
 /** Keeps a copy of the settings under a prefix, and prints it after each change. */
 public final class Config {
@@ -6,7 +8,8 @@ public final class Config {
     if (args.length != 1) {
       Cli.usage("Config NAME");
     }
-    Cli.run(() -> new Follow("/examples/config/" + args[0] + "/", Config::show).run(new Etcd()));
+    var follow = new Follow("/examples/config/" + args[0] + "/", Config::show);
+    Cli.run(() -> follow.run(new Etcd(Cli.connect())));
   }
 
   static void show(Map<String, String> settings, boolean missed) {
@@ -14,6 +17,10 @@ public final class Config {
       // The history was compacted. The settings are current, but earlier ones may be missing.
       Cli.say("missed");
     }
-    Cli.say("config " + Cli.quote(settings)); // Apply the settings here.
+    try {
+      Cli.say("config " + Cli.quote(settings)); // Apply the settings here.
+    } catch (Exception e) {
+      System.err.println("the settings were not applied: " + Cli.quote(e.toString()));
+    }
   }
 }

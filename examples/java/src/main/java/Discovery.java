@@ -2,6 +2,9 @@ import io.etcd.jetcd.options.GetOption;
 import java.util.List;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
+import store.Etcd;
+import store.Follow;
+import store.Session;
 
 /** Registers an instance of a service, or spreads calls over the live instances. */
 public final class Discovery {
@@ -11,7 +14,7 @@ public final class Discovery {
   public static void main(String[] args) {
     if (args.length == 3 && args[0].equals("register")) {
       // A lost lease takes the key with it, so register again with a new lease.
-      Cli.run(() -> Session.forever(session -> register(session, args[1], args[2])));
+      Cli.run(() -> Session.forever(Cli.connect(), Cli.ttl(), s -> register(s, args[1], args[2])));
     } else if (args.length == 2 && args[0].equals("call")) {
       Cli.run(() -> new Discovery().call(args[1]));
     } else {
@@ -20,7 +23,7 @@ public final class Discovery {
   }
 
   static void register(Session session, String name, String address) throws InterruptedException {
-    String key = "/examples/services/" + name + "/" + address;
+    var key = Etcd.bytes("/examples/services/" + name + "/" + address);
     session.txn(List.of(), Etcd.put(key, address, session.lease));
     Cli.say("registered");
     while (true) {
@@ -37,7 +40,8 @@ public final class Discovery {
     timer.scheduleWithFixedDelay(this::callNext, 0, 200, TimeUnit.MILLISECONDS);
     try {
       new Follow("/examples/services/" + name + "/",
-          (instances, missed) -> addresses = List.copyOf(instances.values())).run(new Etcd());
+          (instances, missed) -> addresses = List.copyOf(instances.values()))
+          .run(new Etcd(Cli.connect()));
     } finally {
       timer.shutdown();
     }
@@ -48,7 +52,11 @@ public final class Discovery {
     List<String> live = addresses;
     if (!live.isEmpty()) {
       turn = (turn + 1) % live.size();
-      Cli.say("call " + Cli.quote(live.get(turn))); // Your request goes here.
+      try {
+        Cli.say("call " + Cli.quote(live.get(turn))); // Your request goes here.
+      } catch (Exception e) {
+        System.err.println("the call failed: " + Cli.quote(e.toString()));
+      }
     }
   }
 }

@@ -1,5 +1,8 @@
+package store;
+
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
+import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.KeyValue;
 import io.etcd.jetcd.Watch;
 import io.etcd.jetcd.common.exception.ClosedClientException;
@@ -17,11 +20,11 @@ import java.util.concurrent.RejectedExecutionException;
 import java.util.function.Predicate;
 
 /** Watches that neither hang nor skip a change. jetcd can skip events when it resumes a watch. */
-final class Follow {
+public final class Follow {
   private static final long PROBE = 1000; // Milliseconds of silence before the member is checked.
   private static final int BACKLOG = 1000; // Unread responses. One more makes the watch start anew.
 
-  interface Listener {
+  public interface Listener {
     /** Gets all keys after each change, and whether earlier changes may be missing. */
     void changed(SortedMap<String, String> state, boolean missed);
   }
@@ -31,22 +34,22 @@ final class Follow {
   private final Listener listener;
   private long revision;
 
-  Follow(String prefix, Listener listener) {
+  public Follow(String prefix, Listener listener) {
     this.prefix = prefix;
     this.listener = listener;
   }
 
   /** Follows the keys under the prefix until the thread is interrupted. */
-  void run(Etcd etcd) throws InterruptedException {
+  public void run(Etcd etcd) throws InterruptedException {
     for (boolean missed = false; ; missed = true) {
-      var all = etcd.read(prefix, GetOption.builder().isPrefix(true));
+      var all = etcd.read(Etcd.bytes(prefix), GetOption.builder().isPrefix(true));
       state.clear();
       all.getKvs().forEach(kv -> state.put(name(kv), Etcd.text(kv.getValue())));
       revision = all.getHeader().getRevision();
       listener.changed(new TreeMap<>(state), missed);
       boolean compacted = false;
       while (!compacted) {
-        compacted = watch(etcd, prefix, true, revision, this::apply);
+        compacted = watch(etcd, Etcd.bytes(prefix), true, revision, this::apply);
       }
     }
   }
@@ -78,13 +81,13 @@ final class Follow {
   }
 
   /** Returns when the keys may have changed after a revision. The caller reads them again. */
-  static void await(Etcd etcd, String key, boolean isPrefix, long after)
+  public static void await(Etcd etcd, ByteSequence key, boolean isPrefix, long after)
       throws InterruptedException {
     watch(etcd, key, isPrefix, after, response -> false);
   }
 
   /** Watches until a failure, or until the handler returns false. True means a compaction. */
-  private static boolean watch(Etcd etcd, String key, boolean isPrefix, long after,
+  private static boolean watch(Etcd etcd, ByteSequence key, boolean isPrefix, long after,
       Predicate<WatchResponse> handler) throws InterruptedException {
     // This read renews an expired token, and checks the permission.
     etcd.read(key, GetOption.builder().isPrefix(isPrefix).withCountOnly(true));
@@ -106,10 +109,10 @@ final class Follow {
     var options = WatchOption.builder()
         .isPrefix(isPrefix).withRevision(after + 1).withProgressNotify(true).build();
 
-    Etcd.Member used = Etcd.member();
-    try (var watcher = used.client().getWatchClient().watch(Etcd.bytes(key), options, receiver)) {
+    Connection.Member used = etcd.connection.member();
+    try (var watcher = used.client().getWatchClient().watch(key, options, receiver)) {
       while (!responses.isEmpty()
-          || (!compacted.isDone() && !watcher.isClosed() && Etcd.member() == used)) {
+          || (!compacted.isDone() && !watcher.isClosed() && etcd.connection.member() == used)) {
         WatchResponse response = responses.poll(Math.min(PROBE, etcd.remaining()), MILLISECONDS);
         if (response == null) {
           // A member that is frozen or has no quorum just stays silent, but it fails a read.
