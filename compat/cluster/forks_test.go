@@ -49,6 +49,10 @@ func TestForcedForksAreReported(t *testing.T) {
 			startForced(c, first)
 			for _, m := range others {
 				awaitRemoval(t, m)
+				// Its log is the longer one. While it waited, it could complete a second quorum.
+				if strings.Contains(m.LastLog(), "waiting for other voters") {
+					t.Errorf("%s has waited for a confirmation of its eviction", m.Name)
+				}
 			}
 			requireValue(t, "old", first)
 
