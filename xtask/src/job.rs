@@ -264,6 +264,7 @@ mod tests {
             "    --- FAIL: TestA/b (0.10s)",
             "--- SKIP: TestC (0.00s)",
             "    state_test.go:9: evidence: 12 crashes, seed 7",
+            "    state_test.go:9: scaled size: crashes: 12",
             "# pass 5",
             "ℹ fail 1",
             "ℹ tests 6",
@@ -276,6 +277,7 @@ mod tests {
             failed: 4,
             skipped: vec!["TestC".to_owned()],
             evidence: vec!["12 crashes, seed 7".to_owned()],
+            sizes: ["crashes: 12".to_owned()].into(),
         };
         assert_eq!(counts, expected);
     }
