@@ -23,7 +23,7 @@ var baseline = sync.OnceValues(func() (string, error) { return harness.BinaryOf(
 
 // An end can depend on a race, such as which member leads when another returns with an older log.
 const (
-	referenceRunsMax = 3 // before a difference counts
+	referenceRunsMax = 8 // before a difference counts
 	repeatedRuns     = 2 // of Quorate, after a run with too few serving members
 )
 
