@@ -26,6 +26,8 @@ pub(crate) const STARVED: &str = "starved";
 pub(crate) const PAUSED: &str = "paused";
 /// The topic of a peer port that rejects connections while members have trouble with each other.
 pub(crate) const PEER_REJECTED: &str = "peer-rejected";
+/// The topic of a peer port that rejects a certificate, if nothing else explains the lost links.
+pub(crate) const PEER_REFUSING: &str = "peer-refusing";
 
 const EXPIRED: &str = "certificate-expired";
 const STALLED: &str = "disk-stalled";
@@ -41,11 +43,12 @@ fn causes(symptom: &str) -> &'static [&'static str] {
         "no-leader" => &[STALLED, "peer-url", "link-down", STARVED, LINK, PAUSED],
         "lag" => &[STALLED, "peer-url", "link-down", STARVED, "disk-slow", "link-slow", PAUSED],
         "leader-changes" => &[STALLED, STARVED, "disk-slow", "link-down", "link-slow", PAUSED],
-        "link-down" => &[EXPIRED, "peer-url", LINK],
+        "link-down" => &[EXPIRED, "peer-url", LINK, PEER_REFUSING],
         "peer-connection" => &[EXPIRED, "peer-url", "link-down", LINK],
         "unreachable" | "unstarted" => &[EXPIRED, STARVED, LOGGED, LINK],
         GONE => &[EXITED],
-        LINK => &[GONE, EXITED, EXPIRED, "peer-url", STALLED, STARVED, PAUSED, LINK],
+        LINK => &[GONE, EXITED, EXPIRED, "peer-url", STALLED, STARVED, PAUSED, PEER_REFUSING, LINK],
+        PEER_REFUSING => &[EXPIRED],
         PEER_REJECTED => &[EXPIRED, LINK, "unreachable", "unstarted"],
         LOGGED => &[GONE],
         "disk-slow" | PAUSED => &[STARVED],

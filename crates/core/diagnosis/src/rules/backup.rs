@@ -37,7 +37,8 @@ pub(super) fn uploads(cluster: &Summary) -> Outcome {
     let is_behind = !texts(&backup(cluster)?, Problem::Behind).is_empty();
     let remedy = Remedy::new(
         "Make the store in --backup-to reachable and writable. The members' logs have the cause, \
-         and the backup then catches up by itself.",
+         and the backup then catches up by itself. If only deletions fail, raise \
+         --backup-retention above the store's retention policy.",
     );
     let severity = if is_behind { Critical } else { Warning };
     check(cluster, Problem::Failing, (severity, "backup-failing"), remedy)

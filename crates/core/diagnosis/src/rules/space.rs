@@ -50,8 +50,9 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
         }
         if !cluster.members.iter().all(fits_after_shrinking) {
             // A compaction cannot be undone, and frees nothing that live keys take.
-            let text = "Fill the partly empty pages, which blocks no requests. If that frees \
-                        enough, stop here, and check again.";
+            let text = "Fill the partly empty pages with \"defrag\" on each Quorate member, which \
+                        blocks no requests. If that frees enough, stop here, and check again. Old \
+                        history needs the further steps, which save and compact it.";
             remedy = pack_pages(cluster, remedy, text);
             let text = format!(
                 "See which keys take the space. If their current values fill the quota, stop here: \

@@ -55,13 +55,32 @@ pub(super) fn is_near_start(cluster: &Summary, age_ms: i64) -> bool {
     starts.any(|start| start.abs_diff(age_ms) <= SETTLING_MS.cast_unsigned())
 }
 
+/// Whether the peer of a line has run again since, which a later loss of it shows.
+pub(super) fn has_returned(cluster: &Summary, line: &Line<'_>) -> bool {
+    let mut all = cluster.members.iter().flat_map(Line::all_of);
+    all.any(|it| {
+        is_loss(&it)
+            && it.peer() == line.peer()
+            && it.logged.last_age_ms.saturating_add(SETTLING_MS) < line.logged.last_age_ms
+    })
+}
+
+fn is_loss(line: &Line<'_>) -> bool {
+    line.logged.message.starts_with("peer became inactive")
+}
+
+/// Whether one member has lost the peer of these lines at least [`LOSSES_MAX`] times.
+fn is_often_lost(lines: &[Line<'_>]) -> bool {
+    let losses = lines.iter().filter(|it| is_loss(it));
+    let losses = group(losses.map(|it| (it.member.member.id, it.logged.count.min(LOSSES_MAX))));
+    losses.iter().any(|(_, counts)| counts.iter().sum::<i64>() >= LOSSES_MAX)
+}
+
 fn is_restart(cluster: &Summary, peer: &Observed, lines: &[Line<'_>]) -> bool {
     let Some(started) = start_age_ms(cluster, peer) else { return false };
-    let losses = lines.iter().filter(|it| it.logged.message.starts_with("peer became inactive"));
-    let losses = group(losses.map(|it| (it.member.member.id, it.logged.count.min(LOSSES_MAX))));
     lines[0].logged.last_age_ms <= started.saturating_add(QUIET_DOWNTIME_MS)
         && lines.iter().all(|it| ends_with(it, started) && !it.has_tls_error())
-        && losses.iter().all(|(_, counts)| counts.iter().sum::<i64>() < LOSSES_MAX)
+        && !is_often_lost(lines)
 }
 
 fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<Line<'_>>) -> Item {
@@ -71,6 +90,9 @@ fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<L
     lines.sort_by_key(|it| (!it.has_tls_error(), silence(it).is_none()));
     let best = &lines[0];
     let link_rank = if age_ms <= super::CURRENT_MS { Rank::LostLink } else { Rank::PastLink };
+    let started = peer.and_then(|it| start_age_ms(cluster, it));
+    let is_restarting = is_often_lost(&lines)
+        && started.is_some_and(|it| lines.iter().all(|line| ends_with(line, it)));
     let (rank, cause, step) = match silence(best) {
         _ if best.has_tls_error() => (
             Rank::of_cause(best.logged.last_age_ms),
@@ -87,6 +109,11 @@ fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<L
             "If it has exited, search its log for \"fatal\", and read the kernel's log. If it \
              runs, check its --listen-peer-urls, and firewalls that reject its peer port.",
         ),
+        _ if is_restarting => (
+            link_rank,
+            ": it was lost repeatedly, and has restarted",
+            "Search its log for \"fatal\", and read the logs of the kernel and of its supervisor.",
+        ),
         _ => (
             link_rank,
             "",
@@ -97,7 +124,7 @@ fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<L
     let mut evidence = Vec::from_iter(lines.iter().map(|it| it.evidence(cluster, true)));
     if let Some(peer) = peer {
         let urls = safe(&peer.member.peer_ur_ls.join(", "));
-        let started = start_age_ms(cluster, peer).map(|it| format!(", and started {}", ago(it)));
+        let started = started.map(|it| format!(", and started {}", ago(it)));
         evidence
             .insert(1, format!("{name} has the peer URL {urls}{}.", started.unwrap_or_default()));
     }

@@ -1,20 +1,22 @@
 //! Makes a finding for each message, one for all effects, and one for all lines of the starts.
 
 use super::line::{Class, Line, THROTTLED};
-use super::{Item, Rank, loggers};
+use super::{Item, Rank, links, loggers};
 use crate::Summary;
 use crate::check::group;
-use crate::incident::{EXITED, PAUSED, PEER_REJECTED, STARVED};
+use crate::incident::{EXITED, PAUSED, PEER_REFUSING, PEER_REJECTED, STARVED};
 
 /// The different remedies that one finding shows.
 const STEPS_MAX: usize = 3;
 
 /// `lines` has the newest first. Without `has_peer_trouble`, no member can be failing at TLS, so a
-/// connection that a peer port rejects comes from a stranger.
+/// connection that a peer port rejects comes from a stranger, unless it had a certificate and
+/// `has_lost_links`: a member whose certificate is rejected after the handshake sees no TLS error.
 pub(super) fn describe(
     cluster: &Summary,
     lines: Vec<Line<'_>>,
     has_peer_trouble: bool,
+    has_lost_links: bool,
 ) -> Vec<Item> {
     let key = |it: &Line<'_>| match it.class {
         Class::Effect | Class::Start => (it.class, None),
@@ -61,12 +63,19 @@ pub(super) fn describe(
             THROTTLED if rank == Rank::Cause => (Rank::Starved, STARVED),
             THROTTLED => (rank, STARVED),
             "the process was paused or got no CPU time" => (rank, PAUSED),
-            "a peer has exited because of an error" => (rank, EXITED),
+            "a peer has exited because of an error" if !links::has_returned(cluster, &lines[0]) => {
+                (rank, EXITED)
+            }
             _ if class == Class::Rejection && rank != Rank::Rejection => (rank, PEER_REJECTED),
+            "rejected connection on peer endpoint"
+                if has_lost_links && lines[0].field("subject").is_some() =>
+            {
+                (as_cause, PEER_REFUSING)
+            }
             _ => (rank, kind),
         };
         // A rejected peer is known only by its address.
-        let subjects = lines.iter().filter(|_| topic != PEER_REJECTED);
+        let subjects = lines.iter().filter(|_| ![PEER_REJECTED, PEER_REFUSING].contains(&topic));
         let members = subjects.map(|it| it.peer().unwrap_or(it.member.member.id)).collect();
         let cause = match message {
             Some(_) => lines[0].gist(),

@@ -116,8 +116,9 @@ fn analyse(cluster: &Summary) -> (Vec<Item>, Vec<String>) {
         || lost_links.iter().any(|it| matches!(it.rank, Rank::Cause | Rank::PastCause));
 
     let mut items = Vec::from_iter(cluster.members.iter().filter_map(disk::describe));
+    let has_lost_links = lost_links.iter().any(|it| it.rank == Rank::LostLink);
     items.extend(lost_links);
-    items.extend(messages::describe(cluster, others, has_peer_trouble));
+    items.extend(messages::describe(cluster, others, has_peer_trouble, has_lost_links));
     items.extend(counters::describe(cluster));
     items.sort_by_key(|it| it.rank);
 

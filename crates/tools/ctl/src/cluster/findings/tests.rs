@@ -183,7 +183,7 @@ fn an_incident_gets_one_short_paragraph_with_its_cause() {
         (new().throttled(1, "48").syncs(1, 0.3).slow_requests(1), "lacks CPU time", 1_000),
         (
             new().with(3, restarted).logs(1, "peer became inactive", &[("peer-id", "3")]),
-            "m3",
+            "has restarted",
             1_000,
         ),
         (new().logs(1, list, &[("remote-addr", "10.0.0.9:1")]), "very much data", 1_000),
@@ -195,6 +195,29 @@ fn an_incident_gets_one_short_paragraph_with_its_cause() {
         assert_eq!(text.matches("--details").count(), 1, "{text}");
         assert!(status.chars().count() <= length_max, "{}:\n{status}", status.len());
     }
+}
+
+#[test]
+fn a_revoked_peer_is_not_blamed_on_the_network() {
+    let rejection = "rejected connection on peer endpoint";
+    let revoked = [("subject", "CN=m3"), ("remote-addr", "a"), ("error", "serial 3 revoked")];
+    let text = Cluster::new().cut("connection closed").logs(1, rejection, &revoked).text();
+    assert!(kinds(&text).len() == 1 && text.contains("serial 3 revoked"), "{text}");
+    // A connection without a certificate may be a stranger's.
+    let text = Cluster::new().cut("connection closed").logs(1, rejection, &revoked[1..]).text();
+    assert_eq!(kinds(&text), ["link-down", "recent-rejection"], "{text}");
+}
+
+#[test]
+fn an_earlier_exit_does_not_explain_a_later_death() {
+    let exit = [("remote-peer-id", "3"), ("error", "No space left on device")];
+    let cluster = Cluster::new().dead().logs(1, "a peer has exited because of an error", &exit);
+    let age = |it: &mut Observed| {
+        let line = it.trouble.as_mut().unwrap().lines.last_mut().unwrap();
+        (line.first_age_ms, line.last_age_ms) = (90_000, 90_000);
+    };
+    let text = cluster.with(1, age).text();
+    assert!(text.split("\n\n").next().unwrap().contains("nothing listens"), "{text}");
 }
 
 #[test]
