@@ -14,7 +14,7 @@ use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::file::Reloaded;
 use super::pem::{DAMAGED, Pem, UNUSED};
-use super::{Reason, TlsError, certificate};
+use super::{Note, Reason, Report, TlsError, certificate};
 
 /// etcd's error for a file without a list.
 const MALFORMED: &str = "x509: malformed crl";
@@ -26,8 +26,17 @@ type Serials = BTreeSet<Vec<u8>>;
 pub(super) struct Revoked(Reloaded<Serials>);
 
 impl Revoked {
-    pub(super) fn of(path: &str) -> Self {
-        Self(Reloaded::new(vec![path.to_owned()], |contents, _| parse(&contents.concat())))
+    /// Warns if the list cannot be read. As in etcd, that does not prevent the start.
+    pub(super) fn of(path: &str, report: &Report) -> Self {
+        let list = Reloaded::new(vec![path.to_owned()], |contents, _| parse(&contents.concat()));
+        if let Err(error) = list.read().value {
+            report(Note {
+                is_warning: true,
+                msg: "failed to read a revocation list, so all certificates are rejected",
+                fields: vec![("crl-file", path.to_owned()), ("error", error.0)],
+            });
+        }
+        Self(list)
     }
 
     /// Fails if a certificate in `chain` is revoked, or if the list cannot be read.

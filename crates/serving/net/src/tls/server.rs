@@ -82,7 +82,7 @@ impl Server {
             client_keys,
             authority: authority.transpose()?.map(Arc::new),
             revoked: (!settings.crl_file.is_empty())
-                .then(|| Arc::new(Revoked::of(&settings.crl_file))),
+                .then(|| Arc::new(Revoked::of(&settings.crl_file, report))),
             readers: Readers::new(),
             verifier: Verifier::new(settings, algorithms),
             checks_client_address: settings.checks_client_address,

@@ -14,7 +14,9 @@ async fn a_revoked_certificate_is_refused_by_der_and_by_pem_and_a_broken_list_re
     params.serial_number = Some(SerialNumber::from(0xbeef_u64));
     pki.issue("revoked", params);
     let settings = Settings { crl_file: pki.path("crl"), ..pki.settings("good") };
-    let server = pki.server(&settings).expect("the list is read when somebody comes");
+    let server = pki.server(&settings).expect("a missing list prevents no start");
+    let warning = "failed to read a revocation list, so all certificates are rejected";
+    assert_eq!(pki.reported(), [warning]);
     let revoked = pki.client(&pki.settings("revoked"));
     let good = pki.client(&pki.settings("good"));
     let outcome = handshake(&server, &revoked, "127.0.0.1").await;
