@@ -44,8 +44,8 @@ pub(super) struct Service {
     /// The files of variables. One that begins with `-` may be missing.
     files: Vec<String>,
     working_dir: String,
-    /// Whether one of these directives is outside `[Service]`.
-    is_misplaced: bool,
+    /// Something that changes the settings in a way that is not imitated here.
+    not_understood: Option<&'static str>,
 }
 
 impl Service {
@@ -65,9 +65,15 @@ impl Service {
                 ("EnvironmentFile", "") => self.files.clear(),
                 ("EnvironmentFile", value) => self.files.push(value.to_owned()),
                 ("WorkingDirectory", value) => self.working_dir = value.to_owned(),
+                ("PassEnvironment" | "UnsetEnvironment" | "RootDirectory" | "RootImage", _) => {
+                    self.not_understood =
+                        Some("a directive that changes its variables or its root");
+                }
                 _ => continue,
             }
-            self.is_misplaced |= section != "[Service]";
+            if section != "[Service]" {
+                self.not_understood = Some("a setting outside [Service]");
+            }
         }
     }
 
@@ -85,10 +91,9 @@ impl Service {
             return Some("a wildcard in EnvironmentFile");
         } else if self.working_dir.trim_start_matches('-') == "~" {
             return Some("WorkingDirectory=~");
-        } else if self.is_misplaced {
-            return Some("a setting outside [Service]");
         }
-        DIRECTORIES.into_iter().find(|name| self.command.iter().any(|word| word.contains(name)))
+        let is_used = |name: &&str| self.command.iter().any(|word| word.contains(name));
+        self.not_understood.or(DIRECTORIES.into_iter().find(is_used))
     }
 
     /// Reads the files of variables, and expands the command line.
@@ -174,6 +179,7 @@ mod tests {
             ("ExecStart=/etcd --data-dir ${STATE_DIRECTORY}", Some("STATE_DIRECTORY")),
             ("WorkingDirectory=~", Some("WorkingDirectory=~")),
             ("[Install]\nEnvironment=A=1", Some("a setting outside [Service]")),
+            ("UnsetEnvironment=A", Some("a directive that changes its variables or its root")),
         ] {
             let mut service = Service::default();
             service.apply(&format!("\u{feff}[Service]\n{unit}"), "h");
