@@ -37,6 +37,19 @@ func startGuarded(t *testing.T, m *harness.Member, wrapper, script string) *held
 		"--endpoints", m.Endpoint(), "lock", t.Name(), "--ttl=600", "--stop-on-loss", "--", "bash", "-c", script})
 }
 
+// guard returns the ID of the guard, once it has started the witness and left the process group.
+func (h *held) guard() (id int) {
+	expect.Eventually(h.t, "the guard has left the group", func() bool {
+		for _, id = range children(h.cmd.Process.Pid) {
+			if group, _ := syscall.Getpgid(id); group == id {
+				return true
+			}
+		}
+		return false
+	})
+	return id
+}
+
 func (h *held) says(text string) {
 	h.t.Helper()
 	if line := h.line(); !strings.Contains(line, text) {
@@ -63,6 +76,7 @@ func TestCtlLockSendsOneSIGTERM(t *testing.T) {
 		"group":                 func(ctl, _ int) []int { return []int{-ctl} },
 		"as timeout does":       func(ctl, _ int) []int { return []int{ctl, -ctl} },
 		"by name of the binary": func(ctl, guard int) []int { return []int{ctl, guard} },
+		"ctl and its children":  func(ctl, _ int) []int { return append(children(ctl), ctl) },
 		"every process": func(ctl, _ int) []int {
 			all := []int{ctl}
 			for i := 0; i < len(all); i++ {
@@ -76,16 +90,7 @@ func TestCtlLockSendsOneSIGTERM(t *testing.T) {
 			h := startGuarded(t, m, "", script)
 			h.says("in")
 			h.says("in")
-			ctl, guard := h.cmd.Process.Pid, 0
-			expect.Eventually(t, "the guard has left the group, and the witness runs", func() bool {
-				for _, id := range children(ctl) {
-					if group, _ := syscall.Getpgid(id); group == id {
-						guard = id
-					}
-				}
-				return guard != 0 && len(children(ctl)) == 2
-			})
-			for _, id := range targets(ctl, guard) {
+			for _, id := range targets(h.cmd.Process.Pid, h.guard()) {
 				_ = syscall.Kill(id, syscall.SIGTERM)
 			}
 			h.says("cleaned")
@@ -116,6 +121,17 @@ func TestCtlLockOutlastsLeftovers(t *testing.T) {
 		h.says("text")
 		h.says("filtered")
 		h.exits(0)
+		isHeld(t, 0)
+	})
+	t.Run("Ctrl-C shortens the grace", func(t *testing.T) {
+		harness.Parallel(t)
+		// The background job ignores SIGINT, and would speak within the usual grace.
+		h := startGuarded(t, m, "", `(trap '' INT; echo in; while kill -0 $$ 2>/dev/null; do sleep 0.1; done; sleep 9; echo late) & wait`)
+		h.says("in")
+		h.guard()
+		_ = syscall.Kill(-h.cmd.Process.Pid, syscall.SIGINT)
+		h.says("left processes behind")
+		h.exits(255)
 		isHeld(t, 0)
 	})
 	t.Run("a lost lock ends the grace", func(t *testing.T) {
@@ -197,11 +213,17 @@ func TestCtlLockGivesUp(t *testing.T) {
 	waiter.says("ran")
 	waiter.exits(0)
 
+	running := startCtl(t, g.endpoint, "lock", "other", "--ttl=600", "--wait=0", "--command-timeout=3s", "--",
+		"sh", "-c", `trap 'kill $!; exit 0' USR1; sleep 600 & echo $$; wait`)
+	program := expect.ResultOf(strconv.Atoi(running.line()))(t)
 	fixture.MustPut(t, client, "l/holder", "")
 	waiter = lock("--wait=5s --command-timeout=3s --conflict-exit-code=0")
 	hasKeys(2)
 	g.Lock()
 	defer g.Unlock()
+	_ = syscall.Kill(program, syscall.SIGUSR1)
 	fails(lock("--wait=1h --command-timeout=1s"), 2, "has not answered in 1s")
 	fails(waiter, 2, "has not answered in 3s")
+	// A caller may retry after code 2, so a failed release has another.
+	fails(running, 1, "has not answered in 3s")
 }

@@ -15,7 +15,7 @@ mod stop;
 use std::time::Duration;
 
 use cli::command::{Call, Command, Group};
-use cli::failure::{Outcome, bad_args};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
@@ -96,7 +96,9 @@ async fn run(call: &mut Call) -> Outcome {
     let release = session.client.send_repeatable(&rpc::kv::DELETE_RANGE, &delete);
     // A program that ran on without the lease still succeeds if a member answers the release.
     let overtime = if has_program { settings.command_timeout } else { Duration::ZERO };
-    ended.and(patience.bound(session.give_up(&mut interrupts, EXPIRED, overtime, release)).await)
+    let released = patience.bound(session.give_up(&mut interrupts, EXPIRED, overtime, release));
+    // The code of an unreachable cluster would tell the caller that the program has not run.
+    ended.and(released.await.map_err(|cause| Failure { code: failure::ERROR, ..cause }))
 }
 
 /// Returns `given` if it is positive. Otherwise logs etcd's warning and returns the default TTL.

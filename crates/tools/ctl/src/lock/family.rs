@@ -20,22 +20,37 @@ pub(super) struct Family {
     program: Option<Pid>,
     /// How and when the program has exited.
     pub(super) exit: Option<(ExitStatus, Instant)>,
+    /// The witness, while it runs. It does not count as a member.
+    witness: Option<Pid>,
+    /// The signal that has ended the witness.
+    pub(super) witnessed: Option<Signal>,
     /// The warnings that are being written, at most one of each kind.
     warnings: Vec<JoinHandle<()>>,
 }
 
 impl Family {
-    pub(super) fn new(program: Option<Pid>) -> Family {
-        Family { program, exit: None, warnings: Vec::new() }
+    pub(super) fn new(program: Option<Pid>, witness: Option<Pid>) -> Family {
+        Family { program, exit: None, witness, witnessed: None, warnings: Vec::new() }
     }
 
-    /// Collects the children that have exited, and returns whether any is left.
+    /// Collects the children that have exited, and returns whether any is left. Ends the witness
+    /// when it is the last one.
     pub(super) fn reap(&mut self) -> bool {
         // The wait fails when no child is left.
         while let Ok(exited) = wait(WaitOptions::NOHANG) {
-            let Some((child, status)) = exited else { return true };
+            let Some((child, status)) = exited else {
+                if let Some(witness) = self.witness
+                    && self.program.is_none()
+                    && self.members().is_empty()
+                {
+                    signal_each(vec![witness], Signal::KILL);
+                }
+                return true;
+            };
             if self.program.take_if(|id| *id == child).is_some() {
                 self.exit = Some((ExitStatus::from_raw(status.as_raw()), Instant::now()));
+            } else if self.witness.take_if(|id| *id == child).is_some() {
+                self.witnessed = status.terminating_signal().and_then(Signal::from_named_raw);
             }
         }
         false
@@ -43,7 +58,9 @@ impl Family {
 
     /// Lists all descendants, or only the program if the system does not list them.
     pub(super) fn members(&self) -> Vec<Pid> {
-        platform::descendants().unwrap_or_else(|_| Vec::from_iter(self.program))
+        let mut all = platform::descendants().unwrap_or_else(|_| Vec::from_iter(self.program));
+        all.retain(|id| Some(*id) != self.witness);
+        all
     }
 
     /// Writes on another thread, because a full pipe or a paused terminal blocks the write.

@@ -37,12 +37,14 @@ use super::stop::{self, Reached};
 
 /// How long the processes that the program leaves behind may run before they get SIGTERM.
 const LEFTOVER_GRACE: Duration = Duration::from_secs(10);
+/// The same after Ctrl-C, which the background jobs of a script ignore.
+const INTERRUPTED_GRACE: Duration = Duration::from_secs(1);
 /// How much later they get SIGKILL.
 const LEFTOVER_CLEANUP: Duration = Duration::from_secs(60);
 
 const TERMINATING: &str = "Warning: the program has left processes behind. Stopping them; \
                            let the program wait for those that must finish.";
-const KILLING: &str = "Warning: processes of the program have outlasted SIGTERM. Killing them.";
+const KILLING: &str = "Warning: processes of the program have not ended in time. Killing them.";
 
 /// What `ctl` tells the guard.
 pub(super) enum Notice {
@@ -50,8 +52,6 @@ pub(super) enum Notice {
     LockEnding,
     /// `ctl` has got SIGTERM.
     CtlTerminated,
-    /// The witness has got SIGTERM.
-    WitnessTerminated,
 }
 
 /// The hidden flag that makes `lock` act as the guard.
@@ -102,7 +102,7 @@ pub(super) async fn outcome(status: ExitStatus) -> Outcome {
     if status.code().is_some() {
         return program::outcome(status).map_err(|failure| Failure::silent(failure.code));
     }
-    Family::new(None).kill().await;
+    Family::new(None, None).kill().await;
     Err(fail(format!("the program was killed, because its guard died ({})", exit_reason(status))))
 }
 
@@ -118,22 +118,33 @@ pub(super) async fn run(words: &[Arg]) -> Outcome {
     platform::adopt_orphans().map_err(not_started)?;
     let child = child::command(words).stdin(Stdio::null()).spawn();
     let id = Pid::from_child(&child.map_err(|error| fail(start_reason(name, &error)))?);
+    // It starts after the program, so that it reports no signal that came too early for that.
+    let witness = stop::start_witness();
     // Escape the signals for the terminal's job. This fails only for the leader of a group.
     let _ = setsid();
-    let mut family = Family::new(Some(id));
+    let mut family = Family::new(Some(id), witness.as_ref().map(Pid::from_child));
     // The current stop: when it ends, and who was outside the group before any cleanup began.
     let (mut stop, mut reached) = (None::<(Instant, Vec<Pid>)>, Reached::default());
-    let mut is_terminating = false;
+    let (mut is_terminating, mut grace) = (false, LEFTOVER_GRACE);
     while family.reap() {
-        let grace = LEFTOVER_GRACE + if is_terminating { LEFTOVER_CLEANUP } else { Duration::ZERO };
+        match family.witnessed.take() {
+            Some(Signal::TERM) => reached.witness = true,
+            Some(Signal::INT) => grace = INTERRUPTED_GRACE,
+            _ => {}
+        }
+        if stop.is_none() && (reached.ctl || reached.witness || reached.guard) {
+            let mut outsiders = family.members();
+            outsiders.retain(|id| platform::process_group(*id) != group);
+            stop = Some((Instant::now() + stop::DURATION, outsiders));
+        }
+        let cleanup = if is_terminating { LEFTOVER_CLEANUP } else { Duration::ZERO };
         let stop_ends = stop.as_ref().map(|(end, _)| *end);
-        let grace_ends = family.exit.map(|(_, exited)| exited + grace);
+        let grace_ends = family.exit.map(|(_, exited)| exited + grace + cleanup);
         tokio::select! {
             // If this process was frozen, all evidence about a stop counts before its end.
             biased;
             order = orders.read_u8() => match order {
                 Ok(byte) if byte == Notice::CtlTerminated as u8 => reached.ctl = true,
-                Ok(byte) if byte == Notice::WitnessTerminated as u8 => reached.witness = true,
                 Ok(_) => {
                     (is_terminating, stop, reached) = (true, None, Reached::default());
                     signal_each(family.members(), Signal::TERM);
@@ -143,6 +154,8 @@ pub(super) async fn run(words: &[Arg]) -> Outcome {
             _ = terminations.recv() => reached.guard = true,
             () = until(stop_ends.or(grace_ends)) => {
                 if let Some((_, outsiders)) = stop.take() {
+                    family.reap();
+                    reached.witness |= family.witnessed.take_if(|s| *s == Signal::TERM).is_some();
                     is_terminating |= reached.ctl;
                     let mut missed = family.members();
                     let Reached { ctl, witness, guard } = std::mem::take(&mut reached);
@@ -157,11 +170,6 @@ pub(super) async fn run(words: &[Arg]) -> Outcome {
                 }
             }
             _ = exits.recv() => {}
-        }
-        if stop.is_none() && (reached.ctl || reached.witness || reached.guard) {
-            let mut outsiders = family.members();
-            outsiders.retain(|id| platform::process_group(*id) != group);
-            stop = Some((Instant::now() + stop::DURATION, outsiders));
         }
     }
     family.kill().await;

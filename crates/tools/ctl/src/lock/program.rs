@@ -25,8 +25,8 @@ use rustix::process::Pid;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
+use super::Held;
 use super::guard::{self, Guard, Notice};
-use super::{Held, stop};
 use crate::lease::renewal::Validity;
 use crate::session::{Interrupts, Session};
 
@@ -103,9 +103,7 @@ pub(super) async fn run_guarded(
         warning.set(warning.take().or_else(warn));
         pending().await
     };
-    let witness = stop::keep_witness(|| guard.notify(Notice::WitnessTerminated));
-    let meanwhile = async { tokio::join!(witness, end).1 };
-    let ended = async { guard::outcome(wait(child, meanwhile).await?).await };
+    let ended = async { guard::outcome(wait(child, end).await?).await };
     let ended = interrupts.leave_to(|| guard.notify(Notice::CtlTerminated), ended).await;
     let Some(warning) = warning.take() else { return ended };
     warning.await.map_err(fail)?;
