@@ -17,7 +17,8 @@ func terminalAt(t *testing.T, flags ...string) (*terminal, *harness.Member) {
 	return shell, m
 }
 
-// TestCronJobRunsOnceInEachPeriod lets three hosts start a short job, in turn and at once. The clocks differ by seconds.
+// TestCronJobRunsOnceInEachPeriod lets three hosts start a short job, in turn and at once. The clocks differ by seconds,
+// and once by an hour.
 func TestCronJobRunsOnceInEachPeriod(t *testing.T) {
 	harness.Parallel(t)
 	const name = "jobs/locks.md"
@@ -28,6 +29,8 @@ func TestCronJobRunsOnceInEachPeriod(t *testing.T) {
 	for _, hosts := range []string{
 		"host 500000 -3; host 500000 0; host 500000 4",
 		"host 500001 4 & a=$!; host 500001 0 & b=$!; host 500001 -3; wait $a; wait $b",
+		"host 500002 0; host 500001 0; host 500002 4",
+		"export ETCDCTL_WRITE_OUT=json; host 500003 0; host 500003 4",
 	} {
 		if output := shell.run(hosts); output != "ran\n@done\n" {
 			t.Errorf("%s prints\n%s", hosts, output)
