@@ -36,6 +36,7 @@ func TestExamplesDoRealWork(t *testing.T) {
 				run       func(*stage) error
 			}{
 				{"long work", "lock", false, func(s *stage) error { return s.outlastAndCut("heed", "heeded", "locked") }},
+				{"stopped work", "lock", false, (*stage).stopWork},
 				{"long pause", "leader", true, func(s *stage) error { return s.outlastAndCut("pause", "stopped", "leading") }},
 				{"failing work", "", true, (*stage).failWork},
 				{"failing element", "queue", true, (*stage).failElement},
@@ -92,11 +93,25 @@ func (s *stage) outlastAndCut(id, last, first string) error {
 	return s.terminateAll()
 }
 
-// failWork requires that a failure releases the lock or the leadership, and ends no loop.
+// stopWork requires that SIGTERM gives the work its notice, and that the lock is released.
+func (s *stage) stopWork() error {
+	name := "stopped-" + s.language.name
+	s.settings = []string{"LEASE_TTL=600"}
+	p := daemon(s.subject(name, "heed"))
+	if err := errors.Join(s.prints(p, "working", 1), s.terminate(p)); err != nil {
+		return err
+	}
+	if s.sync(); len(p.stdout.after("heeded")) == 0 || len(s.history.live("/examples/lock/"+name+"/")) > 0 {
+		return errors.New("the work gets no notice, or keeps its lock")
+	}
+	return nil
+}
+
+// failWork requires that a failure releases the lock or the leadership, and ends no loop. A stop is no failure.
 func (s *stage) failWork() error {
 	name := "failing-" + s.language.name
 	s.jobName = "lock"
-	p := s.subject(name, "bad")
+	p := s.subject(name, bad)
 	if err := s.await(p); err != nil {
 		return err
 	}
@@ -104,7 +119,7 @@ func (s *stage) failWork() error {
 		return fmt.Errorf("failed work succeeds or keeps its lock (%v)", p.err)
 	}
 	s.jobName = "leader"
-	if err := s.prints(daemon(s.subject(name, "bad")), "leading", 2); err != nil {
+	if err := s.prints(daemon(s.subject(name, bad)), "leading", 2); err != nil {
 		return err
 	}
 	s.jobName = "discovery"
@@ -118,14 +133,22 @@ func (s *stage) failWork() error {
 		return err
 	}
 	s.do(clientv3.OpPut("/examples/config/"+name+"/a", "a"))
-	return errors.Join(s.prints(p, "tried", 2), s.terminateAll())
+	if err := errors.Join(s.prints(p, "tried", 2), s.terminateAll()); err != nil {
+		return err
+	}
+	for _, p := range s.programs[1:] {
+		if p.cmd.ProcessState.ExitCode() == 1 {
+			return fmt.Errorf("%s reports its stop as a failure", p.title)
+		}
+	}
+	return nil
 }
 
 // failElement follows a large element through its attempts, and puts it back as the manual says.
 func (s *stage) failElement() error {
 	name := "failing-" + s.language.name
 	queue, value := "/examples/queue/"+name+"/", elementValue+strings.Repeat("x", requestBytesMax-5000)+"\n"
-	for id, value := range map[string]string{"bad": value, "huge": strings.Repeat("x", requestBytesMax-500)} {
+	for id, value := range map[string]string{bad: value, "huge": strings.Repeat("x", requestBytesMax-500)} {
 		p := s.subject("put", name, id, value)
 		if err := s.await(p); err != nil {
 			return err
@@ -141,7 +164,7 @@ func (s *stage) failElement() error {
 		return err
 	}
 	s.sync()
-	done, failed, cause := s.history.get(queue+"done/"+binary), s.history.get(queue+"failed/bad"), s.history.get(queue+"errors/bad")
+	done, failed, cause := s.history.get(queue+"done/"+binary), s.history.get(queue+"failed/"+bad), s.history.get(queue+"errors/"+bad)
 	if string(done.GetValue()) != binary || string(failed.GetValue()) != value || len(s.history.live(queue)) != 3 ||
 		done.ModRevision > failed.ModRevision || cause.GetModRevision() != failed.ModRevision {
 		return fmt.Errorf("the queue ends as %.100q", s.history.live(queue))
@@ -150,14 +173,14 @@ func (s *stage) failElement() error {
 		return fmt.Errorf("the error is %q", text)
 	}
 	// Each attempt but the last is followed by a claim with a lease of its own.
-	if attempts, leases := slices.DeleteFunc(p.stdout.after("working"), func(id string) bool { return id != "bad" }),
-		s.leasesUnder(queue+"claims/bad"); len(attempts) != 5 || len(leases) < 5 {
+	if attempts, leases := slices.DeleteFunc(p.stdout.after("working"), func(id string) bool { return id != bad }),
+		s.leasesUnder(queue+"claims/"+bad); len(attempts) != 5 || len(leases) < 5 {
 		return fmt.Errorf("%d attempts with %d leases", len(attempts), len(leases))
 	}
-	back := exec.CommandContext(s.ctx, "bash", "-ec", page.Code(s.t, "jobs/queues.md", "/failed/", "demo", name, "id=1", "id=bad"))
+	back := exec.CommandContext(s.ctx, "bash", "-ec", page.Code(s.t, "jobs/queues.md", "/failed/", "demo", name, "id=1", "id='"+bad+"'"))
 	back.Env = append(slices.Clone(s.env), "ETCDCTL_ENDPOINTS="+s.secure[0])
 	out, err := back.CombinedOutput()
-	if s.sync(); err != nil || string(s.history.get(queue+"items/bad").GetValue()) != value || len(s.history.live(queue)) != 2 {
+	if s.sync(); err != nil || string(s.history.get(queue+"items/"+bad).GetValue()) != value || len(s.history.live(queue)) != 2 {
 		return fmt.Errorf("the element is not put back (%v): %s", err, out)
 	}
 	return nil
@@ -233,8 +256,9 @@ func (s *stage) lackPermissions() error {
 		if err := s.await(p); err != nil {
 			return err
 		}
-		if p.cmd.ProcessState.ExitCode() != 1 || !strings.Contains(fmt.Sprint(p.stderr.all()), "permission denied") {
-			return fmt.Errorf("%s ends with %v", line, p.err)
+		if p.cmd.ProcessState.ExitCode() != 1 || !strings.Contains(fmt.Sprint(p.stderr.all()), "permission denied") ||
+			len(p.stdout.after("lost")) > 0 {
+			return fmt.Errorf("%s ends with %q (%v)", line, p.stdout.last(), p.err)
 		}
 	}
 	s.sync()

@@ -2,6 +2,7 @@
 // client with several hosts keeps sending requests to a frozen member.
 
 import { X509Certificate } from 'node:crypto';
+import { setMaxListeners } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { createSecureContext } from 'node:tls';
@@ -119,6 +120,7 @@ export class Etcd {
   constructor(connection, signal) {
     this.connection = connection;
     this.signal = signal;
+    setMaxListeners(Infinity, signal); // Each running call and session listens to it.
   }
 
   /** @param {number} milliseconds */

@@ -1,6 +1,7 @@
 // A lease with its own deadline, and a lock on top. etcd3's own lease reports a loss only after
 // twice the TTL, and its lock does not wait.
 
+import { setMaxListeners } from 'node:events';
 import { createdAt, Etcd, Lost, put, Refused, TIMEOUT, under } from './connect.js';
 import { wait } from './follow.js';
 
@@ -31,6 +32,7 @@ export class Session extends Etcd {
   static async run(etcd, TTL, work) {
     etcd.signal.throwIfAborted();
     const session = new Session(etcd.connection, etcd.signal);
+    setMaxListeners(Infinity, session.signal);
     etcd.signal.addEventListener('abort', session.#end);
     try {
       await session.#extend((client) => client.leaseClient.leaseGrant({ TTL }));

@@ -6,7 +6,9 @@ import signal
 import sys
 from collections.abc import Callable
 
-from connect import Connection, Refused
+from connect import Connection, Lost, Refused
+
+stop_signals: list[int] = []  # Those that have arrived.
 
 
 def say(*words: object) -> None:
@@ -21,7 +23,7 @@ def quote(value: object) -> str:
 def connect() -> Connection:
     endpoints = (os.getenv("ETCDCTL_ENDPOINTS") or "127.0.0.1:2379").replace(" ", "").split(",")
     settings = (os.getenv(f"ETCDCTL_{name}", "") for name in ("USER", "CACERT", "CERT", "KEY"))
-    return Connection(endpoints, *settings)
+    return Connection(endpoints, *settings, is_stopping=lambda: bool(stop_signals))
 
 
 def ttl() -> int:
@@ -33,9 +35,10 @@ def ttl() -> int:
 
 def run(commands: dict[str, Callable[..., None]]) -> None:
     """Runs the command whose usage, such as "put NAME VALUE", matches the arguments."""
-    # SystemExit leaves the `with` blocks, which revoke their leases.
+    # The work gets its notice, and requests raise Lost. An exception from the handler would release
+    # a lock while the work's threads and child processes still run.
     for number in signal.SIGINT, signal.SIGTERM:
-        signal.signal(number, lambda received, _: sys.exit(128 + received))
+        signal.signal(number, lambda received, _: stop_signals.append(received))
     arguments = sys.argv[1:]
     for usage, command in commands.items():
         verbs = [word for word in usage.split() if word.islower()]
@@ -44,5 +47,7 @@ def run(commands: dict[str, Callable[..., None]]) -> None:
                 return command(*arguments[len(verbs) :])
             except Refused as error:
                 sys.exit(str(error))
+            except Lost:
+                sys.exit(128 + stop_signals[0] if stop_signals else "the lease is lost")
     print("usage:", " | ".join(f"{sys.argv[0]} {usage}" for usage in commands), file=sys.stderr)
     sys.exit(2)

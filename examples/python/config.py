@@ -12,7 +12,7 @@ def show(name: str) -> None:
             say("missed")
         try:
             say("config", quote(settings))  # Apply the settings here.
-        except Exception as error:
+        except BaseException as error:
             log.warning("the settings were not applied: %r", error)
 
 

@@ -33,7 +33,7 @@ class Refused(Exception):
 
 
 class Lost(Exception):
-    """The lease is ending, or another deadline has passed."""
+    """The lease is ending, another deadline has passed, or the program is stopping."""
 
 
 def encode(text: str) -> str:
@@ -83,11 +83,22 @@ def explain(error: Exception) -> tuple[int, str]:
 
 
 class Connection:
-    """The member in use and its login, which threads may share. `user` is "name:password"."""
+    """The member in use and its login, which threads may share. `user` is "name:password".
+
+    Once `is_stopping` returns true, all sessions end, and requests raise Lost.
+    """
 
     def __init__(
-        self, endpoints: list[str], user: str = "", ca: str = "", cert: str = "", key: str = ""
+        self,
+        endpoints: list[str],
+        user: str = "",
+        ca: str = "",
+        cert: str = "",
+        key: str = "",
+        *,
+        is_stopping: Callable[[], bool] = lambda: False,
     ) -> None:
+        self.is_stopping = is_stopping
         self.user, self.member, self.logged_in = user, 0, False
         self.http = requests.Session()
         self.http.trust_env = False  # Or REQUESTS_CA_BUNDLE overrides the CA, and a proxy applies.
@@ -113,14 +124,14 @@ class Etcd:
     """Repeats each request until it succeeds, `ending` is set, or a number of seconds is over."""
 
     def __init__(self, connection: Connection, seconds: float = math.inf) -> None:
-        self.connection = connection
+        self.connection, self.is_stopping = connection, connection.is_stopping
         self.deadline = time.monotonic() + seconds
         self.ending = threading.Event()
 
     def remaining(self) -> float:
         """The seconds until the deadline. Raises Lost after it."""
         seconds = self.deadline - time.monotonic()
-        if seconds <= 0 or self.ending.is_set():
+        if seconds <= 0 or self.ending.is_set() or self.is_stopping():
             raise Lost
         return seconds
 
@@ -130,7 +141,9 @@ class Etcd:
 
     def briefly(self) -> "Etcd":
         """For cleaning up. Its requests outlast this object's end, but only by a few seconds."""
-        return Etcd(self.connection, 2 * TIMEOUT)
+        etcd = Etcd(self.connection, 2 * TIMEOUT)
+        etcd.is_stopping = lambda: False
+        return etcd
 
     def call(self, request: Callable[[Etcd3Client], T]) -> T:
         """A request that timed out may still take effect, so it must be safe to repeat."""

@@ -34,7 +34,7 @@ def call(name: str) -> None:
             if live := addresses:
                 try:
                     say("call", quote(live[turn % len(live)]))  # Your request goes here.
-                except Exception as error:
+                except BaseException as error:
                     log.warning("the call failed: %r", error)
             time.sleep(0.2)
 

@@ -2,7 +2,7 @@
 
 import sys
 
-from cli import connect, run, say, ttl
+from cli import connect, run, say, stop_signals, ttl
 from connect import Lost, Refused, decode, encode, put
 from session import Session
 
@@ -24,6 +24,8 @@ def increment(name: str, holder: str) -> None:
             held.write(put(counter, f"{count} {holder} {held.revision}"))
             say("wrote", count)
     except Lost:
+        if stop_signals:
+            raise
         # If only the answer to the write was lost, the write has still happened.
         say("lost")
         sys.exit(1)

@@ -13,6 +13,7 @@ from connect import Connection, Etcd, Json, Lost, Refused, created_at, encode, l
 from follow import wait
 
 RESTART = 1.0  # Seconds between two sessions of `forever`.
+CHECK = 0.1  # Seconds between two checks whether the program is stopping.
 
 
 class Session(Etcd):
@@ -21,6 +22,7 @@ class Session(Etcd):
     When only a quarter of the TTL is certain to be left, the event `ending` is set, and the methods
     raise Lost. The TTL counts from when the last confirmed renewal was *sent*. The cluster counts
     from a later moment, so the work has that quarter to stop before another can take over.
+    The event is also set when the program is stopping.
     """
 
     def __init__(self, connection: Connection, ttl: int) -> None:
@@ -29,7 +31,7 @@ class Session(Etcd):
 
     def __enter__(self) -> Self:
         self.lease = self.call(lambda c: self._extend(c, "lease/grant", {"TTL": self.ttl}))
-        for step in self._renew, lambda: self.sleep(self.remaining()):
+        for step in self._renew, lambda: self.sleep(min(CHECK, self.remaining())):
             threading.Thread(target=self._repeat, args=[step], daemon=True).start()
         return self
 
@@ -85,13 +87,15 @@ class Held:
 
 
 def forever(connection: Connection, ttl: int, work: Callable[[Session], None]) -> None:
-    """Repeats the work with a new lease whenever it returns or fails. Only a refusal ends this."""
+    """Repeats the work with a new lease whenever it returns or fails, until a refusal or a stop."""
+    etcd = Etcd(connection)
     while True:
         try:
             with Session(connection, ttl) as session:
                 work(session)
-        except Refused:
+        except (Refused, KeyboardInterrupt):
             raise
-        except Exception as error:
+        except BaseException as error:  # A library may call sys.exit.
+            etcd.remaining()
             log.warning("starting again with a new lease after %r", error)
-        time.sleep(RESTART)
+        etcd.sleep(RESTART)

@@ -46,7 +46,7 @@ def attempt(session: Session, queue: str, element: str) -> None:
             try:
                 process(session, element, value)
                 error = ""
-            except Exception as cause:
+            except BaseException as cause:  # A library may call sys.exit.
                 session.remaining()
                 error = repr(cause)[:ERROR_MAX]
                 log.warning("attempt %d at %s failed: %s", number, quote(element), quote(error))

@@ -36,8 +36,10 @@ value_of() {
   printf '\nget -- %s\n\n\n' "$1" | ctl txn --hex | sed -n 4p
 }
 
+# Neither this nor process may be called in a condition, or before && or ||. There, bash would ignore
+# `set -e` in the work.
 attempt() {
-  local at answer before number value id text pause kind='done' error='its workers crashed or were cut off'
+  local at answer before number value id text pause status kind='done' error='its workers crashed or were cut off'
   at=$(quote "$queue")
   at=${at%\"} # without the closing quote
   local item="$at/items/$1\"" claim="$at/claims/$1\"" attempts="$at/attempts/$1\""
@@ -55,7 +57,9 @@ attempt() {
   printf -v id %b "$1"
   printf -v text %b "$value"
   if ((number <= ATTEMPTS_MAX)); then
-    (process "$id" "$text") && error='' || error="exit status $?"
+    (process "$id" "$text")
+    status=$? error=''
+    ((status == 0)) || error="exit status $status"
   fi
   if [[ $error ]]; then
     echo "attempt $number at $(quote "$id") failed: $error" >&2
@@ -73,13 +77,15 @@ attempt() {
 
 # Runs under a lock of its own, whose lease also holds the claims.
 work() {
-  local taken items oldest
+  local taken items oldest status
   session=${ETCD_LOCK_KEY##*/} undo=()
   trap '((${#undo[@]} == 0)) || txn "${undo[@]}" >/dev/null' EXIT # a clean stop is no attempt
   while true; do
     taken=$(ids claims) && items=$(ids items --limit $(($(grep -c = <<<"$taken") + 1))) || return
     if oldest=$(grep -m1 -vxFf <(echo "$taken") <<<"$items") && [[ $oldest ]]; then
-      attempt "${oldest#=}" || return
+      attempt "${oldest#=}"
+      status=$?
+      ((status == 0)) || return $status
       undo=()
     else
       sleep 0.5

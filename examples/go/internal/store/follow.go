@@ -10,9 +10,14 @@ import (
 )
 
 // Follow shows the values under a prefix, at first and after each change, until a refusal or the end
-// of ctx. missed is true if a compaction has removed changes, so that the keys had to be read again.
-// The map is valid until show returns.
-func Follow(ctx context.Context, client *clientv3.Client, prefix string, show func(values map[string]string, missed bool)) error {
+// of ctx, which is no error. missed is true if a compaction has removed changes, so that the keys had
+// to be read again. The map is valid until show returns.
+func Follow(ctx context.Context, client *clientv3.Client, prefix string, show func(values map[string]string, missed bool)) (err error) {
+	defer func() {
+		if ctx.Err() != nil {
+			err = nil
+		}
+	}()
 	for missed := false; ; missed = true {
 		all, err := Do(ctx, client, clientv3.OpGet(prefix, clientv3.WithPrefix()))
 		if err != nil {

@@ -19,7 +19,7 @@ public final class Config {
     }
     try {
       Cli.say("config " + Cli.quote(settings)); // Apply the settings here.
-    } catch (Exception e) {
+    } catch (Throwable e) {
       System.err.println("the settings were not applied: " + Cli.quote(e.toString()));
     }
   }

@@ -54,7 +54,7 @@ public final class Discovery {
       turn = (turn + 1) % live.size();
       try {
         Cli.say("call " + Cli.quote(live.get(turn))); // Your request goes here.
-      } catch (Exception e) {
+      } catch (Throwable e) {
         System.err.println("the call failed: " + Cli.quote(e.toString()));
       }
     }

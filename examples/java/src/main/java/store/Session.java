@@ -82,7 +82,7 @@ public final class Session extends Etcd {
         run(connection, ttl, work);
       } catch (Refused | InterruptedException e) {
         throw e;
-      } catch (Exception e) {
+      } catch (Throwable e) {
         System.err.println("starting again with a new lease after " + e);
       }
       Thread.sleep(RESTART);
