@@ -275,7 +275,7 @@ func TestBootstrapDataDirPermissions(t *testing.T) {
 				}
 				var lines []string
 				_ = filepath.WalkDir(m.Dir, func(path string, entry os.DirEntry, err error) error {
-					if info, e := os.Stat(path); err == nil && e == nil && !strings.HasSuffix(path, ".tmp") && entry.Name() != "db.sums" && entry.Name() != "stamps" {
+					if info, e := os.Stat(path); err == nil && e == nil && !strings.HasSuffix(path, ".tmp") && entry.Name() != "db.sums" && entry.Name() != "stamps.json" {
 						lines = append(lines, fmt.Sprint(info.Mode(), strings.TrimPrefix(path, m.Dir)))
 					}
 					return nil

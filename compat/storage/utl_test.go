@@ -73,7 +73,10 @@ func TestUtlOutputMatchesEtcdutl(t *testing.T) {
 	}
 	<-done
 	<-done
+	// As COMPAT.md says, etcd's tools warn of one file in a directory of Quorate. Our tools must not.
+	const ownFile = "2> warn ignored file in WAL directory\t{\"path\": \"stamps.json\"}\n"
 	for i, c := range append(slices.Clone(lines), cli.Command{Text: "(nothing)"}) {
+		seen[0][i] = strings.ReplaceAll(seen[0][i], ownFile, "")
 		if seen[0][i] != seen[1][i] {
 			t.Errorf("utl.txt:%d: %s\netcdutl:\n%squorate utl:\n%s", c.Line, c.Text, seen[0][i], seen[1][i])
 		}

@@ -4,14 +4,13 @@
 //! <data-dir>/member/wal/%016x-%016x.wal        segments of the log: number, first index
 //!                       0.tmp, 1.tmp           the next segment
 //!                       *.broken               copies of torn segments
-//!                       stamps.tmp             the founders' directories: not etcd's
+//!                       stamps.{tmp,json}      the founders' directories: not etcd's
 //!            member/wal.tmp/                   a log being created
 //!            member/snap/db                    the database
 //!                        %016x-%016x.snap      snapshots of raft: term, index
 //!                        %016x.snap.db         a database received: index
 //!                        db.tmp*, tmp*         left over from a defragmentation or a transfer
 //!            member/db.sums                    checksums of the database's pages: not etcd's
-//!            member/stamps                     a copy of stamps.tmp: not etcd's
 //!            member.tmp/                       a snapshot being restored
 //! ```
 //!

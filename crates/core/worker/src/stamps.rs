@@ -1,26 +1,22 @@
-//! Keeps the stamps of a cluster's founders in `stamps.tmp`, and a copy in `member/stamps`.
+//! Keeps the stamps of a cluster's founders in the files `stamps.tmp` and `stamps.json`.
 //!
-//! The file lies among the log's segments, so that it is copied and removed together with them,
-//! also by tools that know only etcd's files. The copy counts only if a clean-up of `*.tmp` has
-//! removed the file: it may have outlived its log, and Quorate 1.2 does not update it.
+//! The files lie among the log's segments, so that they are copied and removed together with them,
+//! also by tools that know only etcd's files. Quorate 1.2 reads and writes only the first, so the
+//! second counts only if a clean-up of `*.tmp` has removed the first.
 //!
 //! *Invariants.* A founder's stamp is durable before the member first takes part in raft. The
 //! stamps of a fork are durable before its log removes the other members.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use base::Term;
 use node::start::{Stamp, StampRecord, Stamps};
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 use storage::wal::STAMPS;
-use store::identity::FIRST_TERM;
 
 use crate::bootstrap::{Opened, StartError, directory, members_after};
 use crate::record;
-
-const COPY: &str = "stamps";
 
 const REMEDY: &str =
     "copy it from another member, or remove only this file if there is no other member";
@@ -36,10 +32,7 @@ pub fn establish(
 ) -> Result<Stamps, StartError> {
     let Opened { identity, restored, .. } = opened;
     let log_term = restored.entries.last().map_or(restored.base.term, |it| Term(it.term()));
-    // Beside a new log, a copy is left over from an earlier one.
-    let is_new = restored.term() <= FIRST_TERM;
-    let stored =
-        if is_new { record::read(disk, dir.wal(), STAMPS, REMEDY) } else { read(disk, dir) };
+    let stored = read(disk, dir);
     let is_due = |stored| Stamps::is_due(restored.term(), log_term, stored);
     let missing = StampRecord::default();
     if is_due(stored.as_ref().unwrap_or(&missing)) {
@@ -50,10 +43,10 @@ pub fn establish(
         return Ok(stamps);
     }
     let stored = stored?;
-    let is_current = |(folder, name): &(PathBuf, &str)| {
-        record::read(disk, folder, name, REMEDY).is_ok_and(|it: StampRecord| it == stored)
+    let is_current = |name| {
+        record::read(disk, dir.wal(), name, REMEDY).is_ok_and(|it: StampRecord| it == stored)
     };
-    if !files(dir).iter().all(is_current) {
+    if !STAMPS.into_iter().all(is_current) {
         // One file is enough, so a full disk must not keep the member from starting.
         let _unwritten = write(disk, dir, &stored);
     }
@@ -85,18 +78,12 @@ pub fn fork(
 
 /// Reads the record. A directory without the files gives the default record.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<StampRecord, StartError> {
-    let [file, copy] = files(dir);
-    let has_file = disk.exists(&dir.wal().join(STAMPS)).map_err(directory(dir.wal(), "read"))?;
-    let (folder, name) = if has_file { file } else { copy };
-    record::read(disk, &folder, name, REMEDY)
+    let [first, second] = STAMPS;
+    let has_first = disk.exists(&dir.wal().join(first)).map_err(directory(dir.wal(), "read"))?;
+    record::read(disk, dir.wal(), if has_first { first } else { second }, REMEDY)
 }
 
 /// Stores the record durably.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &StampRecord) -> Result<(), StartError> {
-    files(dir).iter().try_for_each(|(folder, name)| record::write(disk, folder, name, record))
-}
-
-/// The folder and the name of the file, and those of its copy.
-fn files(dir: &DataDir) -> [(PathBuf, &'static str); 2] {
-    [(dir.wal().to_owned(), STAMPS), (dir.member(), COPY)]
+    STAMPS.into_iter().try_for_each(|name| record::write(disk, dir.wal(), name, record))
 }

@@ -70,9 +70,8 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 /// and the database each grow by about two segments between two purges.
 const FREE_SEGMENTS_MIN: usize = 6;
 
-/// The name of a file of Quorate's own among the segments. It belongs to `worker::stamps`.
-/// It is not temporary, but etcd warns of any other suffix.
-pub const STAMPS: &str = "stamps.tmp";
+/// The names of two equal files of Quorate's own among the segments: see `worker::stamps`.
+pub const STAMPS: [&str; 2] = ["stamps.tmp", "stamps.json"];
 
 /// Options for writing a WAL.
 #[derive(Debug, Clone, Copy)]

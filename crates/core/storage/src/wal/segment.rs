@@ -74,7 +74,8 @@ pub(crate) fn foreign_file(disk: &dyn Disk, dir: &Path) -> io::Result<Option<Pat
         names => names?,
     };
     let is_spare = |name: &Path| SPARES.iter().any(|spare| name == Path::new(spare));
-    let is_stamps = |name: &Path| name.to_string_lossy().starts_with(super::STAMPS);
+    let is_stamps =
+        |name: &Path| super::STAMPS.iter().any(|it| name.to_string_lossy().starts_with(it));
     let is_own = |name: &PathBuf| Name::parse(name).is_some() || is_spare(name) || is_stamps(name);
     Ok(names.into_iter().find(|name| !is_own(name)).map(|name| dir.join(name)))
 }

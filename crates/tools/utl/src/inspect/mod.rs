@@ -166,9 +166,7 @@ fn auxiliary_file(file: &Path) -> Option<&'static str> {
     Some(match name {
         "db.sums" => "the checksum file of a database",
         "origin" if parent(file).ends_with("member") => "the record of a restore",
-        _ if name.starts_with(wal::STAMPS)
-            || name == "stamps" && parent(file).ends_with("member") =>
-        {
+        _ if wal::STAMPS.iter().any(|it| name.starts_with(it)) => {
             "the stamps of the cluster's founders"
         }
         "removed" => "the note of a removed member",
