@@ -32,11 +32,22 @@ pub(super) async fn takes_effect(
     has_wal: bool,
     record: &Record,
 ) -> bool {
-    if !config.force_new_cluster || !config.auto_join.is_enabled {
-        // As in etcd, an empty member ignores the flag. It would evict the members with the data.
-        return config.force_new_cluster && has_wal;
+    if !config.force_new_cluster {
+        return false;
     }
-    let reason = if !has_wal || record.nonce.is_some() {
+    // A member that has lost its data would evict those that have it.
+    let stamps = worker::stamps::read(&Real, &data_dir::of(config));
+    let is_empty = !has_wal || stamps.is_ok_and(|it| it.is_successor);
+    if !config.auto_join.is_enabled {
+        if is_empty {
+            let remedy = "remove the flag here, and force a member that has the data";
+            let line =
+                logging::warn("ignoring --force-new-cluster, because this member has no data");
+            line.field("remedy", remedy).emit();
+        }
+        return !is_empty;
+    }
+    let reason = if is_empty || record.nonce.is_some() {
         "this member has no data"
     } else if record.had_force_flag {
         "the previous start had the flag too"
