@@ -29,9 +29,9 @@ pub(crate) fn untagged(root: &Path) -> Result<Vec<Test>> {
 
 /// Returns the packages with the tests that `pattern` selects, as arguments for `go test`. The
 /// pattern has the form `^TestA$` or `^(TestA|TestPrefix.*)$`, and a subtest filter may follow.
-/// Fails if one of its alternatives matches no test.
-pub(crate) fn packages(root: &Path, pattern: &str) -> Result<Vec<String>> {
-    let tests = list(root)?;
+/// Fails if one of its alternatives matches no test. Tests with a build tag count only `with_tags`.
+pub(crate) fn packages(root: &Path, pattern: &str, with_tags: bool) -> Result<Vec<String>> {
+    let tests = if with_tags { list(root)? } else { untagged(root)? };
     let top_level = pattern.split('/').next().unwrap_or_default();
     let mut packages = BTreeSet::new();
     for wanted in top_level.trim_matches(['^', '(', ')', '$']).split('|') {
@@ -61,7 +61,8 @@ fn list(root: &Path) -> Result<Vec<Test>> {
             let path = format!("{package}/{}", file.file_name().to_string_lossy());
             if path.ends_with("_test.go") {
                 let source = std::fs::read_to_string(file.path())?;
-                let has_build_tag = source.starts_with("//go:build");
+                let has_build_tag =
+                    source.starts_with("//go:build") && !source.starts_with("//go:build linux");
                 let functions = source.lines().filter_map(|line| line.strip_prefix("func "));
                 let names = functions.filter_map(|rest| rest.split_once("(t *testing.T)"));
                 tests.extend(names.map(|(name, _)| Test {
@@ -82,9 +83,10 @@ mod tests {
     #[test]
     fn every_alternative_must_match_a_test() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let found = packages(&root, "^(TestStress|TestBackup.*)$/subtest").unwrap();
+        let found = packages(&root, "^(TestStress|TestBackup.*)$/subtest", false).unwrap();
         assert_eq!(found, ["./backup", "./stress"]);
-        let error = packages(&root, "^(TestStress|TestBackup)$").unwrap_err();
+        let error = packages(&root, "^(TestStress|TestBackup)$", false).unwrap_err();
         assert_eq!(error.to_string(), "no test in compat/ matches `TestBackup`");
+        assert!(packages(&root, "^TestSoak$", false).is_err());
     }
 }

@@ -69,7 +69,11 @@ fn job(root: &Path, line: &Line, options: &Options) -> Result<Job> {
     job = job.args(words.iter().map(|word| options.argument(word)).collect());
     if let Some(pattern) = line.go_pattern() {
         // Run one package at a time, so that no other test disturbs a measurement.
-        job = job.args(vec!["-p=1".to_owned()]).args(go_tests::packages(root, pattern)?);
+        job = job.args(vec!["-p=1".to_owned()]).args(go_tests::packages(
+            root,
+            pattern,
+            line.has_tags(),
+        )?);
     }
     if line.folder == "compat" && !options.is_trial() {
         job = job.env("COMPAT_FULL", "1");
@@ -116,8 +120,9 @@ mod tests {
     fn the_go_tests_of_all_proofs_exist() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let lines = PROOFS.iter().flat_map(|proof| proof.commands);
-        for pattern in lines.filter_map(Line::go_pattern).chain([crate::upstream::TESTS]) {
-            go_tests::packages(&root, pattern).unwrap();
+        let patterns = lines.filter_map(|line| Some((line.go_pattern()?, line.has_tags())));
+        for (pattern, has_tags) in patterns.chain([(crate::upstream::TESTS, false)]) {
+            go_tests::packages(&root, pattern, has_tags).unwrap();
         }
     }
 

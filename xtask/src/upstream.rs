@@ -59,7 +59,7 @@ pub(crate) fn run(root: &Path, version: &str) -> Result<()> {
     let bin = bin.to_str().context("the directory name is not valid UTF-8")?;
     let log = folder.join("compat.log");
     let compared = Job::new("go", &["test", "-v", "-count=1", "-timeout=30m", "-run", TESTS])
-        .args(crate::go_tests::packages(root, TESTS)?)
+        .args(crate::go_tests::packages(root, TESTS, false)?)
         .env("COMPAT_ETCD", bin)
         .quietly(&log)
         .run_to_any_end(&compat)?;

@@ -141,7 +141,7 @@ fn compare(
     for name in rerun {
         for _ in 0..ALONE_TIMES {
             let alone = go_test(&["-run", &format!("^{name}$")])
-                .args(go_tests::packages(root, name)?)
+                .args(go_tests::packages(root, name, false)?)
                 .env("COMPAT_DEFER_TIMING", "")
                 .quietly(&root.join("target/compat-alone.log"))
                 .run(&module)?;
@@ -164,7 +164,7 @@ fn is_without_tests(line: &str, selection: &[&str]) -> bool {
 /// Runs a test that needs the machine for itself. Every failure is final.
 pub(super) fn run_alone(root: &Path, pattern: &str) -> Result<Counts> {
     Job::new("go", &["test", "-v", "-vet=off", "-count=1", TIMEOUT, "-parallel=4", "-run", pattern])
-        .args(go_tests::packages(root, pattern)?)
+        .args(go_tests::packages(root, pattern, false)?)
         .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
         .env("COMPAT_PREPARED", "1")
         .run(&root.join("compat"))

@@ -27,6 +27,11 @@ impl Line {
         }
     }
 
+    /// Whether the command selects Go tests by a build tag.
+    pub(super) fn has_tags(&self) -> bool {
+        self.words.iter().any(|word| word.starts_with("-tags="))
+    }
+
     /// Whether the command builds the binary under test.
     pub(super) fn builds_the_binary(&self) -> bool {
         [BUILD.words, PACKAGE.words, DIST.words].contains(&self.words)
@@ -281,7 +286,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 a second; none raises the p99 of puts above x1.5.",
         commands: &[
             DIST,
-            compat!(
+            long!(
                 "^(TestMeasureRequestCostByStoreSize|TestMeasureCompactionImpactOnWrites|\
                  TestMassLeaseExpiry)$",
                 &[DIST_BINARY, SCALE, ("COMPAT_GROWTH_MEMORY", "/dev/shm"),]
@@ -358,10 +363,10 @@ pub(super) const PROOFS: &[Proof] = &[
                 proxy. The proxy merges 5,000 identical watches into one.",
         commands: &[
             BUILD,
-            compat!(
+            long!(
                 "^(TestWritesContinueBesideHostileClients|TestRateLimitRejectsOnlyTheNoisyUser|\
                  TestMeasureAuthCost|TestMeasureGrpcProxyCost|TestGrpcProxyManyWatches)$",
-                &[SCALE,]
+                &[SCALE]
             ),
         ],
     },
