@@ -35,7 +35,7 @@ func (s terminal) signal(name string) {
 func TestCtlPromptSignals(t *testing.T) {
 	harness.Parallel(t)
 	tools := fixture.OwnTools(t)
-	harness.Need(t, "tmux")
+	harness.Need(t, "tmux", "pkill")
 	m := harness.Launch(t, harness.Ours)
 	client := m.Client()
 	t.Cleanup(func() { _ = client.Close() })

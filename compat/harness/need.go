@@ -2,6 +2,7 @@ package harness
 
 import (
 	_ "embed"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -23,5 +24,13 @@ func Need(t testing.TB, programs ...string) {
 			command, _, _ := strings.Cut(rest, "\n")
 			t.Skipf("missing tool: %s; install it with `%s`", program, command)
 		}
+	}
+}
+
+// NeedRoot skips the test unless it runs as root.
+func NeedRoot(t testing.TB) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("creating namespaces needs root")
 	}
 }

@@ -54,6 +54,7 @@ func TestSubscriberGetsEachMessage(t *testing.T) {
 
 // TestLockAndQueueOfV2 runs the page's commands, and requires that the lock keeps a second host out.
 func TestLockAndQueueOfV2(t *testing.T) {
+	harness.Need(t, "curl", "jq")
 	harness.Parallel(t)
 	const name = "reference/v2-api.md"
 	shell, m := terminalAt(t, "--enable-v2")

@@ -18,6 +18,7 @@ import (
 
 // TestMovingPageMovesATenant runs the steps of the page against a shared cluster of either product.
 func TestMovingPageMovesATenant(t *testing.T) {
+	harness.Need(t, "curl")
 	harness.Parallel(t)
 	old, dir := harness.Launch(t, harness.Draw(t, 1, harness.Real, harness.Ours)[0]), t.TempDir()
 	client := fixture.Client(t, old)

@@ -33,6 +33,7 @@ func onThreeMachines(t *testing.T, script string, variables ...string) {
 // TestTLSIsTurnedOnWithoutAnOutage follows the page, and writes through every running member after each change. It then
 // resets the root password with the certificate that the page has created.
 func TestTLSIsTurnedOnWithoutAnOutage(t *testing.T) {
+	harness.Need(t, "curl")
 	harness.Parallel(t)
 	const name = "tasks/enable-tls.md"
 	onThreeMachines(t, "enable-tls.sh",

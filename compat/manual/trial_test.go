@@ -17,7 +17,7 @@ import (
 // TestTrialPageClimbsAndUndoesEveryStep runs the page's commands against three etcd members, and checks what the page says
 // about each step's effect on them.
 func TestTrialPageClimbsAndUndoesEveryStep(t *testing.T) {
-	harness.Need(t, "curl")
+	harness.Need(t, "curl", "jq")
 	harness.Parallel(t)
 	tools := fixture.OwnTools(t)
 	c := harness.LaunchCluster(t, false, clusters.Mix("EEE").Kinds())

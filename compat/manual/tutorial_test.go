@@ -14,6 +14,7 @@ import (
 
 // Like a reader, the test waits for the output that the page shows before it types the next commands.
 func TestTutorialPrintsWhatItShows(t *testing.T) {
+	harness.Need(t, "jq")
 	harness.Parallel(t)
 	shell := openTerminal(t)
 	var typed string

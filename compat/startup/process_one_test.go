@@ -21,6 +21,7 @@ import (
 // TestCommandsEndOnSignalsAsProcess1 runs commands as in a container, where the kernel discards a signal that has no
 // handler. A command that handles the signal itself must still clean up, and keep its exit code.
 func TestCommandsEndOnSignalsAsProcess1(t *testing.T) {
+	harness.NeedRoot(t)
 	harness.Parallel(t)
 	binary := fixture.OwnTools(t).Ours
 	// start returns a function that sends a signal and checks the exit code.

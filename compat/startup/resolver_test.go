@@ -94,6 +94,7 @@ func TestResolverMatchesGo(t *testing.T) {
 	} else if binary := os.Getenv("RESOLVER_BINARY"); binary != "" {
 		compareResolvers(t, binary)
 	} else {
+		harness.NeedRoot(t)
 		harness.Parallel(t)
 		command := resolverProcess(t.Context(), "RESOLVER_BINARY="+fixture.BinaryOf(t, harness.Ours))
 		command.SysProcAttr = &syscall.SysProcAttr{

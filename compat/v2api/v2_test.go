@@ -103,7 +103,7 @@ func TestV2RandomRequestsMatchEtcd(t *testing.T) {
 	r := rand.New(rand.NewSource(seed))
 	pair := v2Pair(t)
 	seen, differences := map[string]int{}, 0
-	for i := range harness.EnvInt(t, "V2_CALLS", harness.Size(600, 1500)) {
+	for i := range harness.Size(600, 1500) {
 		c := randomV2Call(r)
 		if i%50 == 49 {
 			c = httpcall.V2Call{Method: "GET", Path: "/v2/keys/?recursive=true&sorted=true"}

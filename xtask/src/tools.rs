@@ -3,9 +3,6 @@
 /// Each line has a program, and the command that installs it. The Go tests read the same file.
 const INSTALL_COMMANDS: &str = include_str!("../../compat/harness/tools.txt");
 
-/// The text with which this module and `harness.Need` begin the reason for a skip.
-pub(crate) const MISSING_MARK: &str = "missing tool: ";
-
 /// The reason to skip a step that needs these programs, if one of them is not in the `PATH`.
 pub(crate) fn missing(programs: &[&str]) -> Option<String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -16,7 +13,7 @@ pub(crate) fn missing(programs: &[&str]) -> Option<String> {
 fn reason(program: &str) -> String {
     let mut commands = INSTALL_COMMANDS.lines().filter_map(|line| line.split_once(' '));
     let command = commands.find(|(name, _)| *name == program).map_or(".ci/run", |it| it.1);
-    format!("{MISSING_MARK}{program}; install it with `{command}`")
+    format!("missing tool: {program}; install it with `{command}`")
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //!
 //! *Contract.* `compat/harness/timing.go`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -15,7 +15,6 @@ use anyhow::{Result, ensure};
 
 use crate::go_tests::{self, Test};
 use crate::job::{Counts, Job};
-use crate::tools::MISSING_MARK;
 
 /// How long one run of `go test` may take.
 const TIMEOUT: &str = "-timeout=20m";
@@ -130,9 +129,8 @@ fn compare(
     let (status, mut counts) = first.run_to_any_end(&module)?;
     let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
     print!("{}", report(&log));
-    for (name, reason) in without_tools(&log) {
+    for (name, reason) in skips(&log, super::is_ci(std::env::var("CI").ok().as_deref()))? {
         println!("skipped {name}: {reason}");
-        ensure!(!super::is_ci(std::env::var("CI").ok().as_deref()), "CI does not skip tests");
         counts.skipped.retain(|skipped| skipped != name);
     }
     let rerun = verdict(status.success(), &log)?;
@@ -186,14 +184,7 @@ fn verdict(is_success: bool, log: &str) -> Result<BTreeSet<&str>> {
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     ensure!(!log.contains(PANIC_MARK), "a member has panicked");
     ensure!(is_success, "the tests did not run to their end");
-    let (late, without_tools) = (missed_timing(log), without_tools(log));
-    for name in with_result(log, "SKIP") {
-        ensure!(
-            late.contains(name) || without_tools.contains_key(name),
-            "{name} was skipped although Go is installed"
-        );
-    }
-    let rerun: BTreeSet<&str> = late.into_iter().map(top_level).collect();
+    let rerun: BTreeSet<&str> = missed_timing(log).into_iter().map(top_level).collect();
     for name in &rerun {
         ensure!(!GUARANTEES.contains(&format!("`{name}`")), "{name} tests a guarantee, and failed");
     }
@@ -226,13 +217,13 @@ fn missed_timing(log: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// The tests and subtests that were skipped for lack of a program, each with the reason.
-fn without_tools(log: &str) -> BTreeMap<&str, &str> {
-    let with_reason = |name| {
-        let mut lines = output_of(log, name).into_iter();
-        lines.find_map(|line| Some((name, &line[line.find(MISSING_MARK)?..])))
-    };
-    with_result(log, "SKIP").into_iter().filter_map(with_reason).collect()
+/// The tests and subtests that could not run on this machine, each with its last message. In CI,
+/// such a test is an error.
+fn skips(log: &str, is_ci: bool) -> Result<Vec<(&str, &str)>> {
+    let skipped = &with_result(log, "SKIP") - &missed_timing(log);
+    ensure!(skipped.is_empty() || !is_ci, "CI does not skip tests, but skipped {skipped:?}");
+    let reason = |name| output_of(log, name).last().map_or("", |line| line.trim());
+    Ok(Vec::from_iter(skipped.into_iter().map(|name| (name, reason(name)))))
 }
 
 fn top_level(name: &str) -> &str {
@@ -337,17 +328,11 @@ mod tests {
     }
 
     #[test]
-    fn any_other_skip_is_a_failure() {
-        let log = format!("{LATE}--- PASS: TestA (1s)\n    --- SKIP: TestA/other (1s)\n");
-        assert_eq!(judge(true, &log), "TestA/other was skipped although Go is installed");
-    }
-
-    #[test]
-    fn a_test_may_name_a_missing_tool() {
-        let reason = "missing tool: tmux; install it with `apt-get install tmux`";
-        let log = format!("=== RUN   TestA\n    a_test.go:1: {reason}\n--- SKIP: TestA (0s)\n");
-        assert_eq!(without_tools(&log), [("TestA", reason)].into());
-        assert!(verdict(true, &log).unwrap().is_empty());
+    fn any_other_skip_is_named_and_fails_ci() {
+        let skipped = "=== RUN   TestB\n    b_test.go:1: no tmux\n--- SKIP: TestB (0s)\n";
+        let log = format!("{LATE}{skipped}");
+        assert_eq!(skips(&log, false).unwrap(), [("TestB", "b_test.go:1: no tmux")]);
+        assert!(skips(&log, true).is_err());
     }
 
     #[test]
