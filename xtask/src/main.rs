@@ -85,9 +85,13 @@ fn run(words: &[&str]) -> Result<()> {
             }
             Ok(())
         }
-        ["test", name] | ["test", name, "--rust"] if let Some(chosen) = subject::words(name) => {
-            subject::run(&root(), chosen, words.len() > 2)
-        }
+        ["test", name, rest @ ..] if let Some(chosen) = subject::words(name) => match rest {
+            [] | ["--rust"] => subject::run(&root(), chosen, !rest.is_empty()),
+            _ => {
+                println!("with these arguments, `{name}` is a filter of cargo, and no subject");
+                test_build::cargo(&root(), "test", &words[1..])?.run(&root()).map(drop)
+            }
+        },
         ["test", words @ ..] => test_build::cargo(&root(), "test", words)?.run(&root()).map(drop),
         ["tidy"] => tidy::run(&root()),
         ["cluster"] => cluster::run(&root(), "3"),

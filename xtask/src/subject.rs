@@ -3,7 +3,8 @@
 //! A test belongs to a subject if its name or its path has one of the subject's words. Whole words
 //! count, so `release` is no test of leases. The builds are incremental.
 //!
-//! *Absent.* The searches, the runs of the simulator, and Go tests with a build tag.
+//! *Absent.* The searches, the runs of the simulator, and the Go tests that CI leaves to the
+//! proofs or to steps of their own.
 
 use std::path::{Path, PathBuf};
 
@@ -15,15 +16,28 @@ use crate::{ci, go_tests, test_build, tools};
 
 /// Each subject, with its words. A word also stands for its plural with `s` or `es`.
 pub(crate) const SUBJECTS: [(&str, &[&str]); 11] = [
-    ("auth", &["auth", "authorization", "user", "role", "permission", "login"]),
-    ("backup", &["backup", "restore"]),
+    (
+        "auth",
+        &[
+            "auth",
+            "authorization",
+            "user",
+            "role",
+            "permission",
+            "login",
+            "password",
+            "token",
+            "jwt",
+        ],
+    ),
+    ("backup", &["backup", "restore", "restored"]),
     ("compaction", &["compaction", "compact", "compacted"]),
-    ("consensus", &["raft", "vote", "failover", "leadership"]),
+    ("consensus", &["raft", "vote", "failover", "leader", "leadership", "election"]),
     ("doctor", &["doctor", "diagnosis"]),
-    ("leases", &["lease", "keepalive"]),
+    ("leases", &["lease", "renew", "renewal"]),
     ("locks", &["lock", "unlock", "campaign"]),
-    ("membership", &["membership", "learner", "join", "founder", "procedure"]),
-    ("storage", &["wal", "bolt", "crash", "datadir", "defragmentation"]),
+    ("membership", &["membership", "learner", "join", "joined", "founder", "procedure"]),
+    ("storage", &["storage", "wal", "crash", "defrag", "defragmentation"]),
     ("tls", &["tls", "certificate", "pem"]),
     ("watches", &["watch", "watcher"]),
 ];
