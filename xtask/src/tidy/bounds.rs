@@ -46,7 +46,10 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
             findings.push(file.finding(*line, format!("`{name}` is not used: remove it")));
         }
     }
-    for (line, row) in (1..).zip(page.text.lines()).filter(|(_, row)| row.starts_with("| `")) {
+    for (line, row) in (1..)
+        .zip(page.text.lines())
+        .filter(|(_, row)| row.starts_with("| ") && row.contains(".rs`"))
+    {
         let cells: Vec<_> = row.trim_matches('|').split('|').collect();
         let mut path = "";
         for name in quoted(cells[0]) {
