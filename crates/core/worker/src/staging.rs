@@ -98,7 +98,7 @@ impl Staging {
     }
 
     /// Closes the database in [`Self::file`], and makes it durable. Returns the record for
-    /// [`node::join::Joiner::resume`].
+    /// [`node::join::Joiner::new`].
     pub fn seal(
         &self,
         database: Database,
