@@ -16,29 +16,34 @@ import (
 const bad = "bad #7"
 
 // userCode is what a user might add to the examples of each language. fail throws. work depends on the ID of the holder
-// or the element: bad fails, "heed" runs until the language's notice, and "pause" sleeps. Python, Java and the shell fail in
-// the ways that are easiest to miss.
+// or the element: bad fails, "heed" runs until the language's notice, "linger" for 6 s beyond it, and "pause" sleeps.
+// Python, Java and the shell fail in the ways that are easiest to miss.
 var userCode = map[string]struct{ fail, work string }{
 	"go": {`fmt.Println("tried"); panic("broken")`,
 		`fmt.Println("working", ID); if ID == BAD { panic("broken" + fmt.Sprintf("%9000s", "")) }
 		if ID == "heed" { <-session.Ctx.Done(); fmt.Println("heeded") }
+		if ID == "linger" { <-session.Ctx.Done(); time.Sleep(6 * time.Second); fmt.Println("heeded") }
 		if ID == "pause" { store.Sleep(session.Ctx, time.Hour) }`},
 	"python": {`say("tried"); raise SystemExit("broken")`,
 		`say("working", ascii(ID)[1:-1])
 		if ID == BAD: raise SystemExit("broken" + " " * 9000)
 		if ID == "heed": session.ending.wait(); say("heeded")
+		if ID == "linger": session.ending.wait(); __import__("time").sleep(6); say("heeded")
 		if ID == "pause": session.sleep(3600)`},
 	"java": {`Cli.say("tried"); if (true) throw new AssertionError("broken");`,
 		`Cli.say("working " + ID); if (ID.equals(BAD)) throw new java.io.IOException("broken" + " ".repeat(9000));
 		if (ID.equals("heed")) try { Thread.sleep(3600000); } catch (InterruptedException e) { Cli.say("heeded"); }
+		if (ID.equals("linger")) try { Thread.sleep(3600000); } catch (InterruptedException e) { Thread.sleep(6000); Cli.say("heeded"); }
 		if (ID.equals("pause")) session.sleep(3600000);`},
 	"node": {`console.log('tried'); throw new Error('broken');`,
 		`console.log('working', ID); if (ID === BAD) throw new Error('broken' + ' '.repeat(9000));
 		if (ID === 'heed') await new Promise((end) => (session.signal.onabort = end)).then(() => console.log('heeded'));
+		if (ID === 'linger') await new Promise((end) => (session.signal.onabort = () => setTimeout(end, 6000))).then(() => console.log('heeded'));
 		if (ID === 'pause') await session.sleep(3600000);`},
 	"shell": {`echo tried; false`,
 		`echo "working $ID"; [[ $ID != BAD ]] || { set -e; (exit 9); }
 		[[ $ID != heed ]] || { trap 'echo heeded; exit 1' TERM; sleep 3600 & wait; }
+		[[ $ID != linger ]] || { trap 'sleep 6; echo heeded; exit 1' TERM; sleep 3600 & wait; }
 		[[ $ID != pause ]] || sleep 3600`},
 }
 

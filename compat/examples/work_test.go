@@ -37,6 +37,7 @@ func TestExamplesDoRealWork(t *testing.T) {
 			}{
 				{"long work", "lock", false, func(s *stage) error { return s.outlastAndCut("heed", "heeded", "locked") }},
 				{"stopped work", "lock", false, (*stage).stopWork},
+				{"slow stop", "lock", true, (*stage).stopSlowly},
 				{"long pause", "leader", true, func(s *stage) error { return s.outlastAndCut("pause", "stopped", "leading") }},
 				{"failing work", "", true, (*stage).failWork},
 				{"failing element", "queue", true, (*stage).failElement},
@@ -62,6 +63,18 @@ func (s *stage) prints(p *program, word string, times int) error {
 	return s.until(fmt.Sprintf("%s prints %q %d times", p.title, word, times), func() bool { return len(p.stdout.after(word)) >= times })
 }
 
+// startRival starts a second contender. The channel tells whether p had printed its last word when the rival printed its first.
+func (s *stage) startRival(name string, p *program, last, first string) (*program, chan bool) {
+	rival, hasStopped := &program{title: "the rival"}, make(chan bool, 1)
+	rival.stdout.onLine = func(line string) {
+		if strings.HasPrefix(line, first) && len(hasStopped) == 0 {
+			hasStopped <- len(p.stdout.after(last)) > 0
+		}
+	}
+	s.run(rival, golang, s.secure, []string{name, "rival"})
+	return rival, hasStopped
+}
+
 // outlastAndCut lets work run for longer than the TTL, and then cuts it off. It must print its last word before the
 // rival prints its first.
 func (s *stage) outlastAndCut(id, last, first string) error {
@@ -69,13 +82,7 @@ func (s *stage) outlastAndCut(id, last, first string) error {
 	if err := s.prints(p, "working", 1); err != nil {
 		return err
 	}
-	rival, hasStopped := &program{title: "the rival"}, make(chan bool, 1)
-	rival.stdout.onLine = func(line string) {
-		if strings.HasPrefix(line, first) && len(hasStopped) == 0 {
-			hasStopped <- len(p.stdout.after(last)) > 0
-		}
-	}
-	s.run(rival, golang, s.secure, []string{s.language.name, "rival"})
+	rival, hasStopped := s.startRival(s.language.name, p, last, first)
 	s.outlastLease()
 	s.outlastLease()
 	if p.stdout.last() != "working "+id || len(p.stdout.after("working")) > 1 || len(hasStopped) > 0 {
@@ -105,6 +112,24 @@ func (s *stage) stopWork() error {
 		return errors.New("the work gets no notice, or keeps its lock")
 	}
 	return nil
+}
+
+// stopSlowly requires that work keeps its lock after SIGTERM, although it needs longer than the TTL to stop.
+func (s *stage) stopSlowly() error {
+	name := "slow-" + s.language.name
+	s.settings = []string{fmt.Sprint("LEASE_TTL=", leaseTTL.Seconds())}
+	p := daemon(s.subject(name, "linger"))
+	if err := s.prints(p, "working", 1); err != nil {
+		return err
+	}
+	rival, hasStopped := s.startRival(name, p, "heeded", "locked")
+	if err := errors.Join(s.terminate(p), s.prints(rival, "locked", 1)); err != nil {
+		return err
+	}
+	if !<-hasStopped {
+		return errors.New("the work runs beside the next holder")
+	}
+	return s.terminateAll()
 }
 
 // failWork requires that a failure releases the lock or the leadership, and ends no loop. A stop is no failure.

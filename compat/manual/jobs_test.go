@@ -36,6 +36,8 @@ func TestCronJobRunsOnceInEachPeriod(t *testing.T) {
 			t.Errorf("%s prints\n%s", hosts, output)
 		}
 	}
+	// A damaged record must not end the job's runs silently.
+	shell.run("quorate ctl put /cron/report soon\nif host 500004 0\nthen exit 1; fi")
 	shell.close()
 }
 

@@ -29,6 +29,7 @@ export async function run(commands) {
     process.on(signal, () => {
       process.exitCode = 128 + constants.signals[signal];
       stopping.abort(); // Calls now throw, and the sessions revoke their leases.
+      process.removeAllListeners('SIGINT'); // A further Ctrl-C ends the program at once.
     });
   }
   const args = process.argv.slice(2);

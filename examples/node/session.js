@@ -12,13 +12,19 @@ const RESTART = 1000; // Milliseconds between two sessions of `forever`.
 /**
  * Its `signal` aborts when only a quarter of the TTL is certain to be left, counted from when the
  * last confirmed renewal was *sent*. The cluster counts from a later moment, so the work has that
- * quarter to stop before another can take over.
+ * quarter to stop before another can take over. The signal also aborts when the program is stopping.
+ * The lease is then still renewed, because the work may need longer than the TTL to stop.
  */
 export class Session extends Etcd {
   lease = '0';
   #ending = new AbortController();
   signal = this.#ending.signal;
-  #end = () => this.#ending.abort(new Lost());
+  #renewals = new AbortController();
+  #notify = () => this.#ending.abort(new Lost());
+  #end = () => {
+    this.#notify();
+    this.#renewals.abort(new Lost());
+  };
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
 
@@ -33,9 +39,9 @@ export class Session extends Etcd {
     etcd.signal.throwIfAborted();
     const session = new Session(etcd.connection, etcd.signal);
     setMaxListeners(Infinity, session.signal);
-    etcd.signal.addEventListener('abort', session.#end);
+    etcd.signal.addEventListener('abort', session.#notify);
     try {
-      await session.#extend((client) => client.leaseClient.leaseGrant({ TTL }));
+      await session.#extend(session, (client) => client.leaseClient.leaseGrant({ TTL }));
       session.#renew((TTL * 1000) / 4).catch(session.#end);
       await work(session);
       return true;
@@ -44,7 +50,7 @@ export class Session extends Etcd {
       if (error instanceof Lost || session.signal.aborted) return false;
       throw error;
     } finally {
-      etcd.signal.removeEventListener('abort', session.#end);
+      etcd.signal.removeEventListener('abort', session.#notify);
       session.#end();
       clearTimeout(session.#timer);
       const ID = session.lease;
@@ -68,9 +74,12 @@ export class Session extends Etcd {
     }
   }
 
-  /** @param {(client: Etcd3) => Promise<{ ID: string, TTL: string }>} request */
-  async #extend(request) {
-    const { ID, TTL, sent } = await this.call(async (client) => {
+  /**
+   * @param {Etcd} etcd
+   * @param {(client: Etcd3) => Promise<{ ID: string, TTL: string }>} request
+   */
+  async #extend(etcd, request) {
+    const { ID, TTL, sent } = await etcd.call(async (client) => {
       const sent = performance.now();
       return { ...(await request(client)), sent };
     });
@@ -82,9 +91,10 @@ export class Session extends Etcd {
 
   /** @param {number} interval */
   async #renew(interval) {
+    const renewer = new Etcd(this.connection, this.#renewals.signal);
     for (;;) {
-      await this.sleep(interval);
-      await this.#extend(async (client) => {
+      await renewer.sleep(interval);
+      await this.#extend(renewer, async (client) => {
         const stream = await client.leaseClient.leaseKeepAlive({ deadline: Date.now() + TIMEOUT });
         return new Promise((resolve, reject) => {
           stream.on('data', resolve).on('error', reject);

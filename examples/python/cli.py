@@ -33,12 +33,17 @@ def ttl() -> int:
     return int(seconds)
 
 
+def stop(number: int, _: object) -> None:
+    # The work gets its notice, and requests raise Lost. An exception from here would release a lock
+    # while the work's threads and child processes still run.
+    stop_signals.append(number)
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # A further Ctrl-C ends the program at once.
+
+
 def run(commands: dict[str, Callable[..., None]]) -> None:
     """Runs the command whose usage, such as "put NAME VALUE", matches the arguments."""
-    # The work gets its notice, and requests raise Lost. An exception from the handler would release
-    # a lock while the work's threads and child processes still run.
     for number in signal.SIGINT, signal.SIGTERM:
-        signal.signal(number, lambda received, _: stop_signals.append(received))
+        signal.signal(number, stop)
     arguments = sys.argv[1:]
     for usage, command in commands.items():
         verbs = [word for word in usage.split() if word.islower()]

@@ -22,12 +22,15 @@ class Session(Etcd):
     When only a quarter of the TTL is certain to be left, the event `ending` is set, and the methods
     raise Lost. The TTL counts from when the last confirmed renewal was *sent*. The cluster counts
     from a later moment, so the work has that quarter to stop before another can take over.
-    The event is also set when the program is stopping.
+    The event is also set when the program is stopping. The lease is then still renewed, because the
+    work may need longer than the TTL to stop.
     """
 
     def __init__(self, connection: Connection, ttl: int) -> None:
         super().__init__(connection)
         self.ttl = ttl
+        self._renewer = Etcd(connection)
+        self._renewer.is_stopping = lambda: False
 
     def __enter__(self) -> Self:
         self.lease = self.call(lambda c: self._extend(c, "lease/grant", {"TTL": self.ttl}))
@@ -37,6 +40,7 @@ class Session(Etcd):
 
     def __exit__(self, *_: object) -> None:
         self.ending.set()
+        self._renewer.ending.set()
         with suppress(Lost, Refused):  # The lease then expires by itself.
             self.briefly().post("lease/revoke", {"ID": self.lease})
 
@@ -45,12 +49,12 @@ class Session(Etcd):
         answer = post(client, path, body)
         if int(answer.get("TTL", 0)) <= 0:
             raise Lost
-        self.deadline = sent + int(answer["TTL"]) * 3 / 4
+        self.deadline = self._renewer.deadline = sent + int(answer["TTL"]) * 3 / 4
         return int(answer["ID"])
 
     def _renew(self) -> None:
-        self.sleep(self.ttl / 4)
-        self.call(lambda c: self._extend(c, "lease/keepalive", {"ID": self.lease}))
+        self._renewer.sleep(self.ttl / 4)
+        self._renewer.call(lambda c: self._extend(c, "lease/keepalive", {"ID": self.lease}))
 
     def _repeat(self, step: Callable[[], None]) -> None:
         with suppress(Lost, Refused):

@@ -39,6 +39,7 @@ func Run(commands Commands) {
 		client, err := store.Connect(context.Background(), config())
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
+		context.AfterFunc(ctx, func() { signal.Reset(os.Interrupt) }) // a further Ctrl-C ends the program at once
 		if err == nil {
 			err = command(ctx, client, args)
 		}

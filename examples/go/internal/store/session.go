@@ -22,15 +22,16 @@ var ErrLost = errors.New("the lease is lost")
 // A Session is a lease that is renewed in the background.
 type Session struct {
 	// Ctx ends when only a quarter of the TTL is certain to be left, counted from when the last
-	// confirmed renewal was sent. Do all work under this context.
+	// confirmed renewal was sent, or when the program is stopping. Do all work under this context.
 	Ctx   context.Context
 	Lease clientv3.LeaseID
 
 	client *clientv3.Client
-	cancel context.CancelCauseFunc
+	end    func()
 }
 
-// NewSession grants a lease of a number of seconds.
+// NewSession grants a lease of a number of seconds. It is renewed until Close, also after the end of
+// ctx, because the work may need longer than the TTL to stop.
 func NewSession(ctx context.Context, client *clientv3.Client, seconds int64) (*Session, error) {
 	var sent time.Time
 	lease, err := Retry(ctx, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
@@ -40,14 +41,15 @@ func NewSession(ctx context.Context, client *clientv3.Client, seconds int64) (*S
 	if err != nil {
 		return nil, err
 	}
-	s := &Session{Lease: lease.ID, client: client}
-	s.Ctx, s.cancel = context.WithCancelCause(ctx)
+	working, endWork := context.WithCancelCause(ctx)
+	renewing, endRenewals := context.WithCancel(context.WithoutCancel(ctx))
+	s := &Session{Ctx: working, Lease: lease.ID, client: client, end: func() { endWork(ErrLost); endRenewals() }}
 	ttl := time.Duration(lease.TTL) * time.Second
-	deadline := time.AfterFunc(time.Until(sent.Add(ttl*3/4)), func() { s.cancel(ErrLost) })
+	deadline := time.AfterFunc(time.Until(sent.Add(ttl*3/4)), s.end)
 	go func() {
-		for pauseAfter(s.Ctx, s.renew(ttl, deadline)) == nil {
+		for pauseAfter(renewing, s.renew(renewing, ttl, deadline)) == nil {
 		}
-		s.cancel(ErrLost)
+		s.end()
 	}()
 	return s, nil
 }
@@ -71,8 +73,8 @@ func Forever(ctx context.Context, client *clientv3.Client, seconds int64, work f
 
 // renew renews the lease on one stream, until that fails. The client's KeepAlive does not tell when
 // a renewal was sent, and KeepAliveOnce logs in for every call.
-func (s *Session) renew(ttl time.Duration, deadline *time.Timer) error {
-	ctx, cancel := context.WithCancel(s.Ctx)
+func (s *Session) renew(ctx context.Context, ttl time.Duration, deadline *time.Timer) error {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Leave a silent member while there is still time to try another.
 	silence := time.AfterFunc(ttl/4, cancel)
@@ -100,7 +102,7 @@ func (s *Session) renew(ttl time.Duration, deadline *time.Timer) error {
 
 // Close revokes the lease, which deletes its keys. If that fails, the lease expires by itself.
 func (s *Session) Close() {
-	s.cancel(ErrLost)
+	s.end()
 	ctx, cancel := Briefly()
 	defer cancel()
 	_, _ = s.client.Revoke(ctx, s.Lease)

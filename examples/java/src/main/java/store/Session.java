@@ -40,7 +40,8 @@ public final class Session extends Etcd {
 
   /**
    * Runs the work on a thread of its own, with a lease of a number of seconds, which is revoked
-   * after the work. Fails if the work fails. Interrupting the caller ends the session.
+   * after the work. Fails if the work fails. Interrupting the caller interrupts the work. The lease
+   * is then still renewed, because the work may need longer than the TTL to stop.
    */
   public static void run(Connection connection, long ttl, Work work) throws Exception {
     var session = new Session(connection, ttl);
@@ -64,8 +65,8 @@ public final class Session extends Etcd {
         session.ending.complete(null);
         worker.interrupt();
       }
-      renewer.interrupt();
       returned.join();
+      renewer.interrupt();
       try {
         session.briefly().call(client -> client.getLeaseClient().revoke(session.lease));
       } catch (Lost | Refused e) {
@@ -120,10 +121,12 @@ public final class Session extends Etcd {
 
   // jetcd's own keepAlive does not say when it sent a renewal, and fails when a JWT expires.
   private void renew(long interval) {
+    var renewer = new Etcd(connection); // Unlike the session, it goes on after the notice.
     try {
       while (true) {
-        sleep(interval);
-        deadline = call(client -> {
+        renewer.deadline = deadline;
+        renewer.sleep(interval);
+        deadline = renewer.call(client -> {
           long sent = now();
           return client.getLeaseClient().keepAliveOnce(lease)
               .thenApply(answer -> sent + answer.getTTL() * 1000 * 3 / 4);
