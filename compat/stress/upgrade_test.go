@@ -23,7 +23,7 @@ func TestUpgradeWithUsersBackupAndAutoJoin(t *testing.T) {
 	startRun(t, deploy(t, harness.Released, upgraded)).upgrade(t, "three members")
 }
 
-// This test and the next need release 1.1 or later.
+// This test and the next two need release 1.1 or later.
 func TestUpgradeWithReplica(t *testing.T) {
 	r := startRun(t, deploy(t, harness.Released, upgraded, twoLearners))
 	r.addReplica(t)
@@ -36,6 +36,15 @@ func TestUpgradeOfRestoredCluster(t *testing.T) {
 	r := startRun(t, d)
 	r.addReplica(t)
 	r.upgrade(t, "three restored voters and a replica")
+	requireMarker(t, d)
+}
+
+func TestUpgradeOfForcedCluster(t *testing.T) {
+	d := deploy(t, harness.Released, upgraded, twoLearners)
+	d.forceAndRegrow(t)
+	r := startRun(t, d)
+	r.addReplica(t)
+	r.upgrade(t, "three voters that have grown from a forced one, and a replica,")
 	requireMarker(t, d)
 }
 
@@ -98,18 +107,48 @@ func (r *run) addReplica(t *testing.T) {
 	r.startWatchers(via)
 }
 
-const marker = "before the restore"
+const marker = "before the recovery"
 
-// restoreFromBackup deletes all data of a new deployment, and restores it as docs/tasks/recovery.md describes.
-func (d *deployment) restoreFromBackup(t *testing.T) {
+// putMarker completes a new deployment, and returns a revision at which every member has the marker.
+func (d *deployment) putMarker(t *testing.T) int64 {
 	d.complete(t)
 	client := d.Client()
+	defer client.Close()
 	mustEventually(t, func(ctx context.Context) error {
 		_, err := client.Put(ctx, marker, "")
 		return err
 	})
-	client.Close()
-	revision := d.Settle()
+	return d.Settle()
+}
+
+// forceAndRegrow deletes the data of all members but the first, and forces that one. The others then add themselves.
+func (d *deployment) forceAndRegrow(t *testing.T) {
+	d.putMarker(t)
+	survivor, others := d.Members[0], d.Members[1:]
+	for _, m := range others {
+		m.Kill()
+		must(t, os.RemoveAll(m.Dir))
+	}
+	for _, flags := range [][]string{append(slices.Clone(survivor.Flags), "--force-new-cluster"), survivor.Flags} {
+		harness.MustStop(t, survivor)
+		survivor.Flags = flags
+		d.Start(survivor)
+	}
+	d.Start(others...)
+	mustEventually(t, func(context.Context) error {
+		for _, m := range others {
+			if status, err := m.Status(); err != nil || status.IsLearner {
+				return fmt.Errorf("%s is no voter yet (%v)", m.Name, err)
+			}
+		}
+		return nil
+	})
+	requireMarker(t, d)
+}
+
+// restoreFromBackup deletes all data of a new deployment, and restores it as docs/tasks/recovery.md describes.
+func (d *deployment) restoreFromBackup(t *testing.T) {
+	revision := d.putMarker(t)
 	mustEventually(t, func(ctx context.Context) error {
 		_, err := timelineWith(ctx, d.Members[0], revision)
 		return err
