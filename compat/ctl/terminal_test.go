@@ -5,12 +5,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/cli"
+	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
 )
 
@@ -65,6 +67,13 @@ func onTerminal(t *testing.T, columns int, line string, talk ...[2]string) strin
 	defer s.tmux("kill-server")
 	for _, one := range talk {
 		s.until(one[0])
+		if one[0] == "Password:" && strings.Contains(line, "/etcdctl ") {
+			// etcdctl prints its prompt before it turns the echo off.
+			expect.Eventually(t, "the echo is off", func() bool {
+				modes, _ := exec.Command("stty", "-a", "-F", strings.TrimSpace(s.tmux("display", "-p", "#{pane_tty}"))).Output()
+				return slices.Contains(strings.Fields(string(modes)), "-echo")
+			})
+		}
 		s.tmux(append([]string{"send-keys", "--"}, strings.Fields(one[1])...)...)
 	}
 	return s.end()

@@ -41,7 +41,7 @@ func TestPausedLeaderForwardsRenewal(t *testing.T) {
 	client := c.ClientOf(leader)
 	lease := expect.ResultOf(client.Grant(t.Context(), 600))(t).ID
 
-	must(nil, syscall.Kill(leader.Pid(), syscall.SIGSTOP))
+	fixture.SignalMember(t, leader, syscall.SIGSTOP)
 	c.Net.Isolate(leader, harness.Link{Hold: true})
 	fixture.WriteThrough(t, c.Members[1])
 	must(nil, syscall.Kill(leader.Pid(), syscall.SIGCONT))

@@ -24,6 +24,9 @@ const (
 	s3Secret = "quorate-secret"
 	s3Region = "us-east-1"
 
+	// MinIO refuses to serve on this port, although its console is off.
+	minioConsolePort = 13333
+
 	// BackupPrefix is the directory of a bucket that S3Proxy.URL points to.
 	BackupPrefix = "prod/"
 )
@@ -127,7 +130,11 @@ func mustStartS3(t testing.TB, parent string, wrapper ...string) *s3Server {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	address := fmt.Sprintf("127.0.0.1:%d", FreePort())
+	port := FreePort()
+	if port == minioConsolePort {
+		port = FreePort()
+	}
+	address := fmt.Sprintf("127.0.0.1:%d", port)
 	words := append(wrapper, program, "server", "--quiet", "--address", address,
 		"--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "data"))
 	cmd := exec.Command(words[0], words[1:]...)

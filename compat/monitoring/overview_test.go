@@ -142,9 +142,7 @@ func TestOverviewReportsSilentAndDeadMembers(t *testing.T) {
 		t.Errorf("200 calls in %v made %d rounds", time.Since(began), rounds)
 	}
 
-	if err := syscall.Kill(other.Pid(), syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	fixture.SignalMember(t, other, syscall.SIGSTOP)
 	etcd.Kill()
 	expect.Eventually(t, "the silent and the dead member are shown as such", func() bool {
 		_, members := askOverview(t, asked, token)

@@ -108,7 +108,7 @@ func TestIdleGrpcProxyLeavesFrozenMember(t *testing.T) {
 	c.MoveLeader(other)
 	c.Settle()
 	watch := openProxyWatch(t, ctx, conn).create("key")
-	must(nil, syscall.Kill(first.Pid(), syscall.SIGSTOP))
+	fixture.SignalMember(t, first, syscall.SIGSTOP)
 	defer first.Kill()
 	must(c.ClientOf(other).Put(ctx, "key", ""))
 	watch.expect("key")

@@ -456,9 +456,7 @@ func TestGrpcProxySilentMember(t *testing.T) {
 	events := client.Watch(ctx, "k", clientv3.WithCreatedNotify())
 	<-events
 	for i, m := range c.Members {
-		if err := syscall.Kill(m.Pid(), syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		fixture.SignalMember(t, m, syscall.SIGSTOP)
 		for {
 			q, done := context.WithTimeout(ctx, time.Second)
 			_, err := client.Put(q, "k", fmt.Sprint(i))

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/sys/unix"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/clusters"
@@ -160,7 +159,7 @@ func TestPreflightReleases(t *testing.T) {
 			}
 
 			// A suspended member holds its locks, but writes nothing.
-			pauseProcess(t, m)
+			fixture.SignalMember(t, m, syscall.SIGSTOP)
 			unchangedBy(t, m.Dir, func() { preflight(t, pidFlag(m)).is("ready", "in-place").has("info", "running") })
 			m.Kill()
 			unchangedBy(t, m.Dir, func() {
@@ -177,18 +176,6 @@ func TestPreflightReleases(t *testing.T) {
 			spawnAsOurs(t, m)
 			fixture.ExpectRefusal(t, m, "the log is missing")
 		})
-	}
-}
-
-// pauseProcess suspends a member, and waits until all its threads have stopped.
-func pauseProcess(t *testing.T, m *harness.Member) {
-	t.Helper()
-	if err := syscall.Kill(m.Pid(), syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
-	var info unix.Siginfo
-	if err := unix.Waitid(unix.P_PID, m.Pid(), &info, unix.WSTOPPED|unix.WNOWAIT, nil); err != nil {
-		t.Fatal(err)
 	}
 }
 
