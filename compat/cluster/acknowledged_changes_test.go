@@ -135,10 +135,10 @@ func TestPromotionByAnEtcdLeaderIsConfirmed(t *testing.T) {
 }
 
 // TestTurnedAwayMembersServeNoClients lets one of three members leave the others with an older log.
-// They still have a quorum, and get no confirmation of their removal.
+// They still have a quorum. Only one hears of its removal, over a link that fails before a confirmation arrives.
 func TestTurnedAwayMembersServeNoClients(t *testing.T) {
 	harness.Parallel(t)
-	c := launchOurs(t, false, 3)
+	c := launchOurs(t, true, 3)
 	forced := c.Others(c.WaitLeader())[0]
 	others := c.Others(forced)
 	forced.Kill()
@@ -147,7 +147,14 @@ func TestTurnedAwayMembersServeNoClients(t *testing.T) {
 	}
 	client := c.ClientOf(others[0])
 	defer client.Close()
+	c.Net.Isolate(forced, harness.Link{Cut: true})
 	startForced(c, forced)
+	c.Net.Set(others[0], forced, harness.Link{Delay: time.Second})
+	c.Net.Set(forced, others[0], harness.Link{Delay: time.Second})
+	expect.Eventually(t, "the member hears of its removal", func() bool {
+		return strings.Contains(others[0].LastLog(), "permanently removed from the cluster")
+	})
+	c.Net.Isolate(forced, harness.Link{Cut: true})
 	expect.Eventually(t, "the member waits for confirmations", func() bool { return awaitsConfirmation(others[0]) })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
