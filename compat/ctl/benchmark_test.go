@@ -139,14 +139,19 @@ func TestBenchmarkOutputMatchesEtcd(t *testing.T) {
 			t.Errorf("%s: etcd's tool has %d measurements, ours %d", one.line, expected, count)
 		}
 	}
-	benchmarkKubernetes(t, ours, m, "1.37")
-	benchmarkKubernetes(t, ours, m, "1.38")
+	benchmarkKubernetes(t, ours, m, 7)
+	benchmarkKubernetes(t, ours, m, 7, "--kubernetes-version=1.38")
+	leases := len(expect.ResultOf(m.Client().Leases(t.Context()))(t).Leases)
+	benchmarkKubernetes(t, ours, m, 11, "--kubernetes-version=1.38", "--pod-size-max=20000", "--events", "--compaction-interval=100ms")
+	if left := expect.ResultOf(m.Client().Leases(t.Context()))(t).Leases; len(left) > leases {
+		t.Errorf("the leases of the events are left: %v", left)
+	}
 }
 
 // benchmarkKubernetes checks `bench kubernetes` only for errors, because etcd's tool has no such command.
-func benchmarkKubernetes(t *testing.T, ours string, m *harness.Member, version string) {
+func benchmarkKubernetes(t *testing.T, ours string, m *harness.Member, kinds int, flags ...string) {
 	t.Helper()
-	args := []string{"bench", "kubernetes", "--kubernetes-version=" + version, "--nodes=20", "--json", "--endpoints=" + m.Endpoint()}
+	args := append([]string{"bench", "kubernetes", "--nodes=20", "--json", "--endpoints=" + m.Endpoint()}, flags...)
 	type result struct {
 		Name             string
 		Requests, Failed int
@@ -155,7 +160,7 @@ func benchmarkKubernetes(t *testing.T, ours string, m *harness.Member, version s
 	// On a busy machine a short run may end before every kind of request has occurred.
 	for _, duration := range []string{"--duration=300ms", "--duration=5s"} {
 		out := benchmarkRun(t, ours, append(args, duration)...)
-		if err := json.Unmarshal([]byte(out), &object); err != nil || len(object.Results) != 7 {
+		if err := json.Unmarshal([]byte(out), &object); err != nil || len(object.Results) != kinds {
 			t.Fatalf("%v: %+v", err, object)
 		}
 		if slices.ContainsFunc(object.Results, func(r result) bool { return r.Failed > 0 }) ||

@@ -31,6 +31,8 @@ type cluster struct {
 	ctx     context.Context
 	members []*harness.Member
 	clients []*clientv3.Client
+	// tlsFlags let a tool connect, if the members require certificates.
+	tlsFlags []string
 }
 
 func launch(t *testing.T, s server, members, connections int, mutualTLS bool, flags ...string) *cluster {
@@ -40,7 +42,8 @@ func launch(t *testing.T, s server, members, connections int, mutualTLS bool, fl
 	c := &cluster{t: t, ctx: ctx, members: prepared.Members}
 	var config *tls.Config
 	if mutualTLS {
-		config = requireCertificates(t, prepared)
+		dir := requireCertificates(t, prepared)
+		config, c.tlsFlags = dir.Config("good"), dir.CtlFlags("good")
 	}
 	for _, m := range c.members {
 		m.Bin, m.Env = s.binary, []string{"ETCD_VERIFY="}
@@ -58,8 +61,8 @@ func launch(t *testing.T, s server, members, connections int, mutualTLS bool, fl
 	return c
 }
 
-// requireCertificates configures both ports as kubeadm does, and returns the configuration for clients.
-func requireCertificates(t *testing.T, c *harness.Cluster) *tls.Config {
+// requireCertificates configures both ports as kubeadm does, and returns the files. Clients use "good".
+func requireCertificates(t *testing.T, c *harness.Cluster) *testcert.Dir {
 	dir := testcert.NewDir(t)
 	var flags []string
 	for _, port := range []string{"--", "--peer-"} {
@@ -71,7 +74,7 @@ func requireCertificates(t *testing.T, c *harness.Cluster) *tls.Config {
 		url := "https://" + m.Endpoint()
 		m.Flags = append(m.Flags, "--listen-client-urls="+url, "--advertise-client-urls="+url)
 	}
-	return dir.Config("good")
+	return dir
 }
 
 func (c *cluster) must(err error) {
@@ -119,19 +122,28 @@ func (c *cluster) cpu() (total time.Duration, threads map[string]time.Duration) 
 	threads = map[string]time.Duration{}
 	for _, m := range c.members {
 		total += measure.CPUTime(c.t, m)
-		tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", m.Pid()))
-		c.must(err)
-		for _, task := range tasks {
-			// A thread of a pool may have ended meanwhile.
-			name, _ := os.ReadFile(task + "/comm")
-			stat, _ := os.ReadFile(task + "/schedstat")
-			var used time.Duration
-			if _, err := fmt.Sscan(string(stat), &used); err == nil {
-				threads[strings.TrimSpace(string(name))] += used
-			}
+		for name, used := range c.threadsOf(m) {
+			threads[name] += used
 		}
 	}
 	return total, threads
+}
+
+// threadsOf returns the CPU time of a member by the name of the thread.
+func (c *cluster) threadsOf(m *harness.Member) map[string]time.Duration {
+	threads := map[string]time.Duration{}
+	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", m.Pid()))
+	c.must(err)
+	for _, task := range tasks {
+		// A thread of a pool may have ended meanwhile.
+		name, _ := os.ReadFile(task + "/comm")
+		stat, _ := os.ReadFile(task + "/schedstat")
+		var used time.Duration
+		if _, err := fmt.Sscan(string(stat), &used); err == nil {
+			threads[strings.TrimSpace(string(name))] += used
+		}
+	}
+	return threads
 }
 
 // peakMiB returns the peak resident memory of the largest member.

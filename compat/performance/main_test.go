@@ -44,7 +44,9 @@ func TestMeasureWritePath(t *testing.T) {
 
 // compare prints the medians of several rounds, in which the servers take turns. COMPAT_BEFORE names another Quorate
 // binary to include.
-func compare(t *testing.T, loads []load) {
+func compare(t *testing.T, loads []load) { compareRounds(t, harness.Scaled(t, "rounds", 1, 5), loads) }
+
+func compareRounds(t *testing.T, rounds int, loads []load) {
 	servers := []server{{name: "etcd", kind: harness.Real}}
 	if binary := os.Getenv("COMPAT_BEFORE"); binary != "" {
 		servers = append(servers, server{"before", harness.Ours, binary})
@@ -54,7 +56,7 @@ func compare(t *testing.T, loads []load) {
 	var rows []string
 	values := map[[2]string][]float64{}
 	for _, load := range loads {
-		for round := range harness.Scaled(t, "rounds", 1, 5) {
+		for round := range rounds {
 			for turn := range servers {
 				s := servers[(round+turn)%len(servers)]
 				passed := t.Run(load.name+"/"+s.name, func(t *testing.T) {

@@ -356,6 +356,19 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[DIST, long!("^TestLargeMemberUnderLoad$", MEASURED)],
     },
     Proof {
+        name: "large-pods",
+        claim: "A member with 30 GB of large pods and their history serves an hour of updates, \
+                watches, lists and compactions with no failed request. Measures its latency, file \
+                and memory beside etcd.",
+        commands: &[DIST, long!("^TestMeasureLargePods$", MEASURED)],
+    },
+    Proof {
+        name: "nodes",
+        claim: "Measures beside etcd how many Kubernetes nodes three members serve over TLS while \
+                the p99 of writes stays below 100 ms, and the CPU time of each thread at that load.",
+        commands: &[DIST, long!("^TestMeasureNodes$", MEASURED)],
+    },
+    Proof {
         name: "neighbours",
         claim: "Writes continue with at most twice their normal p99, and memory stays bounded, \
                 while the log output blocks or clients misbehave. Measures beside etcd what a \
@@ -440,8 +453,8 @@ pub(super) const PROOFS: &[Proof] = &[
                 time, both in place and by adding new members. The application notices only \
                 delays. Both builds can lead a mixed cluster and send each other snapshots, with \
                 equal HashKV. A cluster with users, TLS, a backup, a replica and --auto-join is \
-                upgraded under load, also after a restore. Clusters of 1.0 and 0.2 can be \
-                upgraded too.",
+                upgraded under load, also after a restore or --force-new-cluster. Clusters of 1.0 \
+                and 0.2 can be upgraded too.",
         commands: &[
             BUILD,
             // The tests build these releases from git.
@@ -453,7 +466,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^(TestMixedClusterAgrees.*|TestLaggingMemberCatchesUpBySnapshot)$",
                 &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
             ),
-            long!("^(TestUpgradeWithReplica|TestUpgradeOfRestoredCluster)$", &[]),
+            long!("^(TestUpgradeWithReplica|TestUpgradeOf.*)$", &[]),
             // Release 1.0 is the last that forgets its tokens, as etcd does.
             compat!(
                 "^TestTokensLastBesideOtherProducts$",

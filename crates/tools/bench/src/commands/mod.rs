@@ -51,7 +51,7 @@ pub(crate) const fn int(name: &'static str, default: &'static str, usage: &'stat
 }
 
 /// A random number generator that is seeded from the clock.
-fn rng() -> Rng {
+pub(crate) fn rng() -> Rng {
     let now = platform::clock::since_epoch();
     Rng::new(now.as_nanos() as u64)
 }

@@ -5,14 +5,19 @@
 //!  fill       create all node leases and pods
 //!  load       renewals, pod changes, gets, paged lists      latency is measured for each kind
 //!  meanwhile  each API server watches leases and pods       the delay of events is measured
+//!             leases for events, compactions                only with their flags
 //! ```
 //!
 //! *Invariants.* Only keys under [`PREFIX`] are touched. They are deleted before and after the run.
+//! Only a compaction affects other keys, whose history it also discards.
 //!
 //! *Contract.* `k8s.io/apiserver` v0.37 and v0.38: `pkg/storage/etcd3` and `pkg/storage/cacher`.
 
 mod cache;
+mod compactor;
+mod events;
 mod objects;
+mod shares;
 mod watchers;
 mod work;
 
@@ -23,20 +28,20 @@ use std::time::Instant;
 use base::key::prefix_end;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
-use cli::flag::Flag;
+use cli::flag::{Flag, Values};
 use cli::output::print;
 use proto::etcdserverpb as pb;
 use tonic::Status;
 
 use crate::commands::{count, int};
-use crate::endpoint::Endpoint;
 use crate::global::{Settings, rpc_failure};
-use crate::load::{Load, run};
+use crate::load::{Load, Measured, run};
 use crate::pace::Limits;
 use crate::report::{Section, show};
-use cache::Caches;
+use crate::tally::Tally;
 use objects::{Objects, PREFIX};
-use work::{Fill, Mix, RENEWAL, turns_per_renewal};
+use shares::Shares;
+use work::{Cluster, EVENT, Fill, KINDS, Mix, RENEWAL, WRITES};
 
 pub(crate) static KUBERNETES: Command = Command {
     name: "kubernetes",
@@ -50,14 +55,34 @@ are under /quorate-bench/kubernetes/ and are deleted at the end. Quorate only.
 
 With --kubernetes-version 1.38, a get or a list reads only the current revision, and then waits
 until the API server's watch has reached it. Transactions do not read after a conflict, and
-watches do not ask for previous values.",
+watches do not ask for previous values.
+
+--compaction-interval discards the history of all keys in the cluster, so use it only on a test
+cluster. The table then also shows the writes during and between compactions.",
     example: "\
 # Latency at the normal load of 5000 nodes
-{tool} kubernetes --nodes 5000 --rate 500",
+{tool} kubernetes --nodes 5000 --rate 500
+# The same with large and busy pods, events and compactions
+{tool} kubernetes --nodes 5000 --rate 500 --pod-rate 1500 --pod-size 10000 --pod-size-max 70000 \\
+  --events --compaction-interval 5m --duration 20m",
     flags: &[
         int("nodes", "1000", "Number of nodes, each with a lease object"),
         int("pods-per-node", "10", "Number of pods on each node"),
         int("pod-size", "4096", "Size of each pod object in bytes"),
+        Flag::int(
+            "pod-size-max",
+            "Draw each pod's size between --pod-size and this; most are small",
+        ),
+        Flag::int("pod-rate", "Changes of pods a second; needs --rate; 0 is 30% of --rate"),
+        Flag::bool(
+            "events",
+            "Create an event, which expires after an hour, for each change of a pod",
+        ),
+        Flag::duration(
+            "compaction-interval",
+            "0",
+            "Time between compactions; an API server uses 5m; 0 is never",
+        ),
         int("api-servers", "2", "Number of API servers, each of which watches every resource"),
         Flag::text("kubernetes-version", "1.37", "Release whose requests to send: 1.37 or 1.38")
             .one_of(&["1.37", "1.38"]),
@@ -88,14 +113,19 @@ enum Source {
     Cache,
 }
 
-async fn kubernetes(call: &mut Call) -> Outcome {
-    let values = &call.values;
+/// Reads the flags that describe the cluster.
+fn read_cluster(values: &Values) -> Outcome<Cluster> {
     let nodes = count(values, "nodes")?;
     let pods = count(values, "pods-per-node")?.saturating_mul(nodes);
     if !(1..=OBJECTS_MAX).contains(&nodes) || !(1..=OBJECTS_MAX).contains(&pods) {
         return Err(fail(format!("expected from 1 to {OBJECTS_MAX} nodes and pods")));
     }
-    let pod_size = count(values, "pod-size")?.min(POD_BYTES_MAX) as usize;
+    let size = |name| count(values, name).map(|bytes| bytes.min(POD_BYTES_MAX) as usize);
+    let pod_sizes = match (size("pod-size")?, size("pod-size-max")?) {
+        (size, 0) => size..=size,
+        (least, most) if least <= most => least..=most,
+        _ => return Err(fail("expected a --pod-size-max of at least --pod-size")),
+    };
     let api_servers = count(values, "api-servers")? as usize;
     let source = match values.text("kubernetes-version") {
         "1.37" => Source::Store,
@@ -106,8 +136,24 @@ async fn kubernetes(call: &mut Call) -> Outcome {
             return Err(fail(text));
         }
     };
-    let only_renewals = values.bool("only-renewals");
-    let rate = count(values, "rate")?.saturating_mul(turns_per_renewal(only_renewals));
+    Ok(Cluster::new(Objects::new(nodes as usize, pods as usize, pod_sizes, source), api_servers))
+}
+
+/// Reads the flags that say which requests are sent, and how often.
+fn read_shares(values: &Values) -> Outcome<Shares> {
+    let (rate, pod_rate) = (count(values, "rate")?, count(values, "pod-rate")?);
+    if rate == 0 && pod_rate > 0 {
+        return Err(fail("--pod-rate needs --rate, such as a tenth of --nodes"));
+    }
+    let shares = Shares::new(rate, pod_rate, values.bool("events"));
+    Ok(if values.bool("only-renewals") { shares.only_renewals() } else { shares })
+}
+
+async fn kubernetes(call: &mut Call) -> Outcome {
+    let values = &call.values;
+    let (cluster, shares) = (read_cluster(values)?, read_shares(values)?);
+    let Cluster { objects, caches, events, compactor } = cluster.clone();
+    let (has_events, period) = (values.bool("events"), values.duration("compaction-interval"));
     let length = Some(values.duration("duration"));
     let mut settings = Settings::of(call).await?;
     if !values.changed("clients") {
@@ -117,35 +163,65 @@ async fn kubernetes(call: &mut Call) -> Outcome {
         settings.connections = CONNECTIONS;
     }
     // Each client needs at least one node and one pod of its own.
-    settings.clients = settings.clients.min(nodes.min(pods) as usize);
+    settings.clients = settings.clients.min(objects.nodes()).min(objects.count() - objects.nodes());
 
     let endpoint = settings.endpoints[0].clone();
-    delete_all(&endpoint).await.map_err(rpc_failure)?;
-    let objects = Arc::new(Objects::new(nodes as usize, pods as usize, pod_size, source));
+    let client = endpoint.client().map_err(rpc_failure)?;
+    delete_all(&client).await.map_err(rpc_failure)?;
     fill(&settings, &objects).await?;
-    let caches: Caches = (0..api_servers).map(|_| Default::default()).collect();
-    let mut watchers = watchers::start(&settings, Arc::clone(&objects), Arc::clone(&caches))?;
+    let mut watchers = watchers::start(&settings, objects, caches)?;
     watchers.all().await?;
+    let (mut leases, mut compactions) = (Vec::new(), Tally::default());
+    if has_events {
+        events.grant(&client, &mut leases).await.map_err(rpc_failure)?;
+    }
 
     let began = Instant::now();
-    let limits = Limits { rate, length, ..Limits::default() };
-    let load = Load { methods: work::METHODS.into(), kinds: work::KINDS.len(), limits };
-    let clients = settings.clients;
-    let measured = run(&settings, load, |share| {
-        let (objects, caches) = (Arc::clone(&objects), Arc::clone(&caches));
-        Box::new(Mix::new(objects, caches, share.clients.clone(), clients, only_renewals))
-    })
-    .await?;
-    watchers::end(&endpoint).await.map_err(rpc_failure)?;
-    let mut sections = Section::each(&work::KINDS, measured);
-    let events = watchers.all().await?;
-    let (start, total) = (sections[0].began, began.elapsed());
-    sections.push(Section::new("watch event", events, start, total));
-    delete_all(&endpoint).await.map_err(rpc_failure)?;
-    if values.bool("json") {
-        return show(call, &sections);
+    let limits = Limits { rate: shares.rate(), length, ..Limits::default() };
+    let load = Load { methods: work::METHODS.into(), kinds: 2 * KINDS.len(), limits };
+    let load = run(&settings, load, |share| {
+        Box::new(Mix::new(cluster.clone(), share.clients.clone(), settings.clients, shares))
+    });
+    let measured = tokio::select! {
+        measured = load => measured?,
+        never = events.replace_leases(&client, &mut leases), if has_events => match never {},
+        never = compactor.run(&client, period, shares.rate(), &mut compactions), if !period.is_zero() => match never {},
+    };
+    // The results of a long run are shown also if a watch has failed, or the keys remain.
+    let ended = async {
+        watchers::end(&endpoint).await.map_err(rpc_failure)?;
+        watchers.all().await
+    };
+    let ended = ended.await;
+    let watched = ended.as_ref().cloned().unwrap_or_default();
+    let watched = Section::new("watch event", watched, measured.began, began.elapsed());
+    let compactions = (!period.is_zero()).then_some(compactions);
+    let sections = sections(&measured, watched, has_events, compactions);
+
+    let deleted = delete_all(&client).await.and(events::revoke(&client, &leases).await);
+    if values.bool("json") { show(call, &sections) } else { print(table(&sections).as_bytes()) }?;
+    ended.and(deleted.map_err(rpc_failure))
+}
+
+/// Orders the measurements. Those that only a flag asks for come last.
+fn sections(
+    measured: &Measured,
+    watched: Section,
+    has_events: bool,
+    compactions: Option<Tally>,
+) -> Vec<Section> {
+    let (between, during) = measured.tallies.split_at(KINDS.len());
+    let section = |name: &str, tally| Section::new(name, tally, measured.began, measured.total);
+    let of_kind = |at: usize| section(KINDS[at], [&between[at], &during[at]].into_iter().sum());
+    let mut sections: Vec<_> = (0..EVENT).map(of_kind).chain([watched]).collect();
+    sections.extend(has_events.then(|| of_kind(EVENT)));
+    if let Some(compactions) = compactions {
+        sections.push(section("compaction", compactions));
+        for (name, tallies) in [("write during", during), ("write between", between)] {
+            sections.push(section(name, WRITES.iter().map(|kind| &tallies[*kind]).sum()));
+        }
     }
-    print(table(&sections).as_bytes())
+    sections
 }
 
 /// The upper limit for the number of nodes, and for the number of pods.
@@ -162,10 +238,10 @@ async fn fill(settings: &Settings, objects: &Arc<Objects>) -> Outcome {
     measured.await?.check("create an object")
 }
 
-async fn delete_all(endpoint: &Endpoint) -> Result<(), Status> {
+async fn delete_all(client: &rpc::Client) -> Result<(), Status> {
     let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()).into());
     let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
-    endpoint.client()?.unary(&rpc::kv::DELETE_RANGE, &request).await.map(drop)
+    client.unary(&rpc::kv::DELETE_RANGE, &request).await.map(drop)
 }
 
 /// Formats the results as a table with one row for each kind of request.
@@ -203,7 +279,6 @@ fn table(sections: &[Section]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tally::Tally;
     use std::time::{Duration, SystemTime};
 
     #[test]

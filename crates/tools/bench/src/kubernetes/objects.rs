@@ -3,9 +3,11 @@
 //! *Invariants.* Only one client changes an object at a time, so the last response has the object's
 //! current revision.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
+use base::Rng;
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::CompareResult;
@@ -25,6 +27,9 @@ pub(super) const PODS: usize = 1;
 pub(super) const PODS_PER_NAMESPACE: usize = 100;
 /// The size of a node's lease object.
 const LEASE_BYTES: usize = 400;
+/// The range of the sizes of pods is this many times their mean excess over the smallest size. Pods
+/// of 10 to 70 KB thus average 20 KB.
+const SIZE_SPREAD: f64 = 6.0;
 /// The magic bytes that API servers put before each protobuf value.
 const MAGIC: &[u8; 4] = b"k8s\0";
 
@@ -34,7 +39,7 @@ pub(super) struct Objects {
     pub(super) epoch: Instant,
     pub(super) source: Source,
     nodes: usize,
-    pod_size: usize,
+    pod_sizes: RangeInclusive<usize>,
     /// The mod revision of each object, or 0 if it does not exist.
     revisions: Vec<AtomicI64>,
     /// The revision of the newest event of each object, negated for a deletion.
@@ -49,13 +54,18 @@ pub(super) enum Change {
 }
 
 impl Objects {
-    pub(super) fn new(nodes: usize, pods: usize, pod_size: usize, source: Source) -> Objects {
+    pub(super) fn new(
+        nodes: usize,
+        pods: usize,
+        pod_sizes: RangeInclusive<usize>,
+        source: Source,
+    ) -> Objects {
         let zeros = || (0..nodes + pods).map(|_| AtomicI64::new(0)).collect();
         Objects {
             epoch: Instant::now(),
             source,
             nodes,
-            pod_size,
+            pod_sizes,
             revisions: zeros(),
             watched: zeros(),
         }
@@ -89,8 +99,16 @@ impl Objects {
         let _ = watched.fetch_update(Ordering::Relaxed, Ordering::Relaxed, if_newer);
     }
 
+    /// Draws a pod's size, which it keeps. Sizes are exponentially distributed: most are small.
+    fn pod_size(&self, object: usize) -> usize {
+        let (&least, &most) = (self.pod_sizes.start(), self.pod_sizes.end());
+        let uniform = Rng::new(object as u64).next_u64() as f64 / u64::MAX as f64;
+        let share = (-uniform.ln() / SIZE_SPREAD).min(1.0);
+        least + (share * (most - least) as f64) as usize
+    }
+
     fn value(&self, object: usize) -> Bytes {
-        let size = if object < self.nodes { LEASE_BYTES } else { self.pod_size };
+        let size = if object < self.nodes { LEASE_BYTES } else { self.pod_size(object) };
         let nanos = self.epoch.elapsed().as_nanos() as u64;
         let mut value = [&MAGIC[..], &nanos.to_be_bytes()].concat();
         value.resize(size.max(value.len()), b'x');
@@ -158,8 +176,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn most_pods_are_small() {
+        let objects = Objects::new(0, 5000, 10_000..=70_000, Source::Store);
+        let mut sizes = Vec::from_iter((0..5000).map(|pod| objects.value(pod).len()));
+        sizes.sort_unstable();
+        assert!(sizes[0] >= 10_000 && sizes[2500] < 18_000 && sizes[4999] == 70_000);
+        assert!((sizes.iter().sum::<usize>() / 5000).abs_diff(20_000) < 1000);
+        assert_eq!(Objects::new(0, 1, 4096..=4096, Source::Store).value(0).len(), 4096);
+    }
+
+    #[test]
     fn revisions_follow_the_responses() {
-        let objects = Objects::new(2, 3, 100, Source::Store);
+        let objects = Objects::new(2, 3, 100..=100, Source::Store);
         let response = |succeeded, revision| {
             let kv = KeyValue { mod_revision: 5, ..Default::default() };
             let range = pb::RangeResponse { kvs: vec![kv], ..Default::default() };

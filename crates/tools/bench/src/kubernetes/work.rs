@@ -2,42 +2,36 @@
 
 use std::sync::Arc;
 
-use base::Rng;
 use base::key::prefix_end;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
 use super::Source;
 use super::cache::Caches;
+use super::compactor::Compactor;
+use super::events::Events;
 use super::objects::{Change, LEASES, Objects, PODS, PREFIX, namespace_of};
+use super::shares::{Action, Shares};
 use crate::client::{Call, Next, Wait, Work, decode};
 use crate::commands::next_page;
 
-/// The names of the request kinds, as shown in the table.
-pub(super) const KINDS: [&str; 6] =
-    ["renewal", "pod created", "pod updated", "pod deleted", "get", "list"];
+/// The names of the request kinds, as shown in the table. A write that is due during a compaction
+/// is counted in a second tally, at its index plus the number of kinds.
+pub(super) const KINDS: [&str; 7] =
+    ["renewal", "pod created", "pod updated", "pod deleted", "get", "list", "event created"];
 pub(super) const RENEWAL: usize = 0;
 const CREATED: usize = 1;
 const UPDATED: usize = 2;
 const DELETED: usize = 3;
 const GET: usize = 4;
 const LIST: usize = 5;
+pub(super) const EVENT: usize = 6;
+pub(super) const WRITES: [usize; 5] = [RENEWAL, CREATED, UPDATED, DELETED, EVENT];
 
 /// The gRPC methods used, indexed by `TXN` and `RANGE`.
 pub(super) const METHODS: [&str; 2] = [rpc::kv::TXN.path(), rpc::kv::RANGE.path()];
 const TXN: usize = 0;
 const RANGE: usize = 1;
-
-/// The percentages of renewals, pod changes and gets; the rest are lists. Two real API servers were
-/// measured at 65 % transactions, 33 % gets and 2 % lists.
-const RENEWALS: u64 = 50;
-const CHANGES: u64 = 15;
-const GETS: u64 = 33;
-
-/// The average number of requests for each renewal.
-pub(super) const fn turns_per_renewal(only_renewals: bool) -> u64 {
-    if only_renewals { 1 } else { 100 / RENEWALS }
-}
 
 /// The cycle of changes to a pod: it is deleted, recreated, and then updated as bound, started and
 /// ready.
@@ -88,33 +82,46 @@ enum Current {
     /// The read of one pod, or of the revision that the cache must reach.
     Get,
     List(pb::RangeRequest),
+    Event,
+}
+
+/// The parts of the simulated cluster that all connections share.
+#[derive(Clone)]
+pub(super) struct Cluster {
+    pub(super) objects: Arc<Objects>,
+    pub(super) caches: Caches,
+    pub(super) events: Arc<Events>,
+    pub(super) compactor: Arc<Compactor>,
+}
+
+impl Cluster {
+    pub(super) fn new(objects: Objects, api_servers: usize) -> Cluster {
+        let caches = (0..api_servers).map(|_| Default::default()).collect();
+        Cluster {
+            objects: Arc::new(objects),
+            caches,
+            events: Arc::default(),
+            compactor: Arc::default(),
+        }
+    }
 }
 
 /// Generates the mix of requests on one connection.
 pub(super) struct Mix {
-    objects: Arc<Objects>,
-    caches: Caches,
+    cluster: Cluster,
     clients: Vec<Client>,
     /// The number of clients across all connections.
     count: usize,
-    /// The percentage of requests that are renewals.
-    renewals: u64,
+    shares: Shares,
 }
 
 impl Mix {
     /// Creates the mix for the clients in `numbers`, out of `count` clients in total.
-    pub(super) fn new(
-        objects: Arc<Objects>,
-        caches: Caches,
-        numbers: Vec<usize>,
-        count: usize,
-        only_renewals: bool,
-    ) -> Mix {
+    pub(super) fn new(cluster: Cluster, numbers: Vec<usize>, count: usize, shares: Shares) -> Mix {
         // Start each client at a different point in the pod cycle.
         let client = |number| Client { number, leases: 0, pods: number, current: Current::Get };
         let clients = numbers.into_iter().map(client).collect();
-        let renewals = if only_renewals { 100 } else { RENEWALS };
-        Mix { objects, caches, clients, count, renewals }
+        Mix { cluster, clients, count, shares }
     }
 
     /// Picks the next object of client `number` among the `total` objects that start at `first`. A
@@ -127,81 +134,94 @@ impl Mix {
     fn renew(&mut self, client: usize) -> (usize, Change, usize) {
         let Client { number, leases, .. } = self.clients[client];
         self.clients[client].leases += 1;
-        (self.next(number, leases, 0, self.objects.nodes()), Change::Write, RENEWAL)
+        (self.next(number, leases, 0, self.cluster.objects.nodes()), Change::Write, RENEWAL)
     }
 
     /// Takes the client's pods through the cycle of changes, one pod after another.
     fn change_pod(&mut self, client: usize) -> (usize, Change, usize) {
         let Client { number, pods, .. } = self.clients[client];
         self.clients[client].pods += 1;
-        let nodes = self.objects.nodes();
-        let total = self.objects.count() - nodes;
+        let nodes = self.cluster.objects.nodes();
+        let total = self.cluster.objects.count() - nodes;
         let pod = self.next(number, pods / POD_CYCLE.len(), nodes, total);
         let (change, kind) = POD_CYCLE[pods % POD_CYCLE.len()];
         (pod, change, kind)
+    }
+
+    /// Begins the get of a pod, or the list of its namespace.
+    fn read(&mut self, client: usize, pod: usize, kind: usize, message: &mut Vec<u8>) -> Call {
+        let objects = &self.cluster.objects;
+        let mut range = pb::RangeRequest { limit: 1, ..Default::default() };
+        let mut current = Current::Get;
+        if objects.source == Source::Cache {
+            range.key = format!("{PREFIX}pods").into();
+        } else if kind == GET {
+            range.key = objects.key(objects.nodes() + pod);
+        } else {
+            let namespace = namespace_of(pod);
+            range.range_end = prefix_end(namespace.as_bytes()).into();
+            (range.key, range.limit) = (namespace.into(), PAGE);
+            current = Current::List(range.clone());
+        }
+        message.extend(range.encode_to_vec());
+        self.clients[client].current = current;
+        Call { method: RANGE, kind, reads: kind == LIST || objects.source == Source::Cache }
     }
 }
 
 impl Work for Mix {
     fn begin(&mut self, client: usize, turn: u64, message: &mut Vec<u8>) -> Call {
-        // Pick the kind at random, so that no client always sends the same kind.
-        let share = Rng::new(turn).below(100);
-        let pods = self.objects.count() - self.objects.nodes();
-        let pod = (turn / 7) as usize % pods;
-        let (object, change, kind) = if share < self.renewals {
-            self.renew(client)
-        } else if share < RENEWALS + CHANGES {
-            self.change_pod(client)
-        } else if self.objects.source == Source::Cache {
-            let key = format!("{PREFIX}pods").into();
-            let range = pb::RangeRequest { key, limit: 1, ..Default::default() };
-            message.extend(range.encode_to_vec());
-            self.clients[client].current = Current::Get;
-            let kind = if share < RENEWALS + CHANGES + GETS { GET } else { LIST };
-            return Call { method: RANGE, kind, reads: true };
-        } else if share < RENEWALS + CHANGES + GETS {
-            let key = self.objects.key(self.objects.nodes() + pod);
-            let range = pb::RangeRequest { key, limit: 1, ..Default::default() };
-            message.extend(range.encode_to_vec());
-            self.clients[client].current = Current::Get;
-            return Call { method: RANGE, kind: GET, reads: false };
-        } else {
-            let namespace = namespace_of(pod);
-            let range_end = prefix_end(namespace.as_bytes()).into();
-            let key = namespace.into();
-            let range = pb::RangeRequest { key, range_end, limit: PAGE, ..Default::default() };
-            message.extend(range.encode_to_vec());
-            self.clients[client].current = Current::List(range);
-            return Call { method: RANGE, kind: LIST, reads: true };
+        let objects = &self.cluster.objects;
+        let pod = (turn / 7) as usize % (objects.count() - objects.nodes());
+        let offset = if self.cluster.compactor.delays(turn) { KINDS.len() } else { 0 };
+        let (object, change, kind) = match self.shares.draw(turn) {
+            Action::Renew => self.renew(client),
+            Action::ChangePod => self.change_pod(client),
+            Action::Get => return self.read(client, pod, GET, message),
+            Action::List => return self.read(client, pod, LIST, message),
+            Action::RecordEvent => {
+                message.extend(self.cluster.events.transaction(pod, turn).encode_to_vec());
+                self.clients[client].current = Current::Event;
+                return Call { method: TXN, kind: EVENT + offset, reads: false };
+            }
         };
-        let call = Call { method: TXN, kind, reads: true };
-        message.extend(self.objects.transaction(object, change).encode_to_vec());
+        let call = Call { method: TXN, kind: kind + offset, reads: true };
+        message.extend(self.cluster.objects.transaction(object, change).encode_to_vec());
         self.clients[client].current = Current::Change(object, change, call);
         call
     }
 
     fn wait(&self, client: usize, response: &[u8]) -> Option<Wait> {
-        if self.objects.source == Source::Store {
+        if self.cluster.objects.source == Source::Store {
             return None;
         }
         let Client { number, current, .. } = &self.clients[client];
-        let (resource, header) = if let Current::Change(_, _, call) = current {
-            let conflict = decode::<pb::TxnResponse>(response).ok().filter(|txn| !txn.succeeded)?;
-            (if call.kind == RENEWAL { LEASES } else { PODS }, conflict.header)
-        } else {
-            (PODS, decode::<pb::RangeResponse>(response).ok()?.header)
+        let (resource, header) = match current {
+            Current::Change(object, ..) => {
+                let conflict =
+                    decode::<pb::TxnResponse>(response).ok().filter(|txn| !txn.succeeded)?;
+                (
+                    if *object < self.cluster.objects.nodes() { LEASES } else { PODS },
+                    conflict.header,
+                )
+            }
+            Current::Get | Current::List(_) => {
+                (PODS, decode::<pb::RangeResponse>(response).ok()?.header)
+            }
+            Current::Event => return None,
         };
-        self.caches[number % self.caches.len()][resource].wait_for(header?.revision)
+        let caches = &self.cluster.caches;
+        caches[number % caches.len()][resource].wait_for(header?.revision)
     }
 
     fn proceed(&mut self, client: usize, response: &[u8], message: &mut Vec<u8>) -> Next {
         match &mut self.clients[client].current {
-            Current::Get => Ok(None),
+            Current::Get | Current::Event => Ok(None),
             Current::Change(object, change, call) => {
-                if self.objects.note(*object, *change, &decode(response)?) {
+                if self.cluster.objects.note(*object, *change, &decode(response)?) {
                     return Ok(None);
                 }
-                message.extend(self.objects.transaction(*object, *change).encode_to_vec());
+                message.extend(self.cluster.objects.transaction(*object, *change).encode_to_vec());
                 Ok(Some(*call))
             }
             Current::List(range) => {
@@ -225,9 +245,9 @@ mod tests {
 
     #[test]
     fn reads_and_conflicts_wait_for_the_cache() {
-        let objects = Arc::new(Objects::new(1, 1, 20, Source::Cache));
-        let caches: Caches = Arc::new([Default::default()]);
-        let mut mix = Mix::new(Arc::clone(&objects), Arc::clone(&caches), vec![0], 1, false);
+        let cluster = Cluster::new(Objects::new(1, 1, 20..=20, Source::Cache), 1);
+        let Cluster { objects, caches, .. } = cluster.clone();
+        let mut mix = Mix::new(cluster, vec![0], 1, Shares::new(0, 0, false));
         for revision in 1..300 {
             let mut message = Vec::new();
             let call = mix.begin(0, revision as u64, &mut message);
@@ -262,9 +282,9 @@ mod tests {
 
     #[test]
     fn the_mix_has_its_percentages_and_each_object_has_one_owner() {
-        let objects = Arc::new(Objects::new(10, 25, 20, Source::Store));
-        let clients =
-            |numbers| Mix::new(Arc::clone(&objects), Caches::default(), numbers, 4, false);
+        let cluster = Cluster::new(Objects::new(10, 25, 20..=20, Source::Store), 0);
+        let objects = Arc::clone(&cluster.objects);
+        let clients = |numbers| Mix::new(cluster.clone(), numbers, 4, Shares::new(0, 0, false));
         let mut mixes = [clients(vec![0, 2]), clients(vec![1, 3])];
         let mut kinds = [0; KINDS.len()];
         let mut owners = vec![None; objects.count()];
@@ -280,9 +300,9 @@ mod tests {
                 assert!(objects.note(object, change, &done));
             }
         }
-        let [renewals, created, updated, deleted, gets, lists] = kinds;
-        let near = |count: u64, share| count.abs_diff(20 * share) < 100;
-        assert!(near(renewals, RENEWALS) && near(gets, GETS) && lists > 10, "{kinds:?}");
+        let [renewals, created, updated, deleted, gets, lists, events] = kinds;
+        let near = |count: u64, share: u64| count.abs_diff(20 * share) < 100;
+        assert!(near(renewals, 50) && near(gets, 33) && lists > 10 && events == 0, "{kinds:?}");
         assert!(deleted > 20 && created > 20 && updated > 2 * created, "{kinds:?}");
         assert!(owners.iter().all(Option::is_some));
     }
