@@ -182,10 +182,11 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     let load = run(&settings, load, |share| {
         Box::new(Mix::new(cluster.clone(), share.clients.clone(), settings.clients, shares))
     });
+    let compacting = compactor.run(&client, period, shares.rate(), &mut compactions);
     let measured = tokio::select! {
         measured = load => measured?,
         never = events.replace_leases(&client, &mut leases), if has_events => match never {},
-        never = compactor.run(&client, period, shares.rate(), &mut compactions), if !period.is_zero() => match never {},
+        never = compacting, if !period.is_zero() => match never {},
     };
     // The results of a long run are shown also if a watch has failed, or the keys remain.
     let ended = async {
