@@ -97,7 +97,7 @@ pub(super) fn parse(contents: &[u8]) -> Result<Serials, TlsError> {
 fn serials(der: &[u8]) -> Option<Serials> {
     let (rest, list) = CertificateRevocationList::from_der(der).ok()?;
     let numbers = list.iter_revoked_certificates().map(|one| trim(one.raw_serial()).to_vec());
-    rest.is_empty().then(|| numbers.collect())
+    rest.trim_ascii().is_empty().then(|| numbers.collect())
 }
 
 /// A serial number as Go prints it: without leading zeros.

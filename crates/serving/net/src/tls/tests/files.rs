@@ -24,7 +24,8 @@ async fn a_revoked_certificate_is_refused_by_der_and_by_pem_and_a_broken_list_re
     assert_eq!(outcome.refusal(), format!("open {path}: no such file or directory"));
 
     let list = pki.revoke(0xbeef);
-    for contents in [list.der().to_vec(), list.pem().expect("text").into_bytes()] {
+    let (der, pem) = (list.der().to_vec(), list.pem().expect("text").into_bytes());
+    for contents in [[&der[..], b"\n"].concat(), der, pem] {
         pki.write("crl", contents);
         let outcome = handshake(&server, &revoked, "127.0.0.1").await;
         assert_eq!(outcome.refusal(), "transport: certificate serial beef revoked");
