@@ -134,7 +134,10 @@ func (d *deployment) forceAndRegrow(t *testing.T) {
 		survivor.Flags = flags
 		d.Start(survivor)
 	}
-	d.Start(others...)
+	// They join as learners, which refuse the read that Start waits for.
+	for _, m := range others {
+		must(t, m.Spawn())
+	}
 	mustEventually(t, func(context.Context) error {
 		for _, m := range others {
 			if status, err := m.Status(); err != nil || status.IsLearner {
