@@ -106,7 +106,10 @@ impl Pem {
             if let Some(block) = open.take_if(|_| line.starts_with(END)) {
                 pem.blocks.push(block);
                 // The next block follows at once if a joined file had no final line end.
-                line = line[END.len()..].split_once(DASHES).map_or("", |(_, rest)| rest);
+                // Its dashes must not complete an END line that is cut off.
+                let rest = &line[END.len()..];
+                let closed = rest.split(BEGIN).next().and_then(|own| own.find(DASHES));
+                line = closed.map_or(rest, |at| &rest[at + DASHES.len()..]);
                 is_plain = false;
             }
             let skip = |cause| Skipped { line: number, cause };
@@ -228,6 +231,15 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
+
+    #[test]
+    fn a_cut_end_line_hides_no_block() {
+        let block = "-----BEGIN A-----\nAA==\n-----END A-----";
+        for length in block.find(END).unwrap()..=block.len() {
+            let pem = Pem::parse(format!("{block:.length$}-----BEGIN B-----\nAA").as_bytes());
+            assert!(!pem.skipped.is_empty(), "{length}");
+        }
+    }
 
     #[test]
     fn a_certificate_counts_under_each_of_its_names() {
