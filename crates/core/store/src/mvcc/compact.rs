@@ -37,8 +37,8 @@ const LIST_FACTOR: usize = 8;
 /// The most rows in one slice, whatever the batch limit.
 pub(crate) const SLICE_ROWS_MAX: usize = 1000;
 
-/// A slice stops hashing after this many bytes.
-const SLICE_BYTES_MAX: usize = 4 << 20;
+/// A slice stops hashing after this many bytes. Each batch of entries may have to wait for one.
+const SLICE_BYTES_MAX: usize = 256 << 10;
 
 /// The work of one slice, by which a compaction is paced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -120,7 +120,7 @@ fn each_row_is_passed_once_in_slices_that_a_huge_batch_limit_does_not_enlarge() 
     let mut member = Member::new(StoreOptions { compaction_batch: usize::MAX, ..<_>::default() });
     (0..2_500).chain(0..2_500).for_each(|key| put(&mut member, key));
     for _ in 0..10 {
-        let (key, value) = ("large".into(), vec![0; 1 << 20].into());
+        let (key, value) = ("large".into(), vec![0; 64 << 10].into());
         let put = Some(pb::PutRequest { key, value, ..<_>::default() });
         member.apply(Request { put, ..<_>::default() });
     }
@@ -132,7 +132,7 @@ fn each_row_is_passed_once_in_slices_that_a_huge_batch_limit_does_not_enlarge() 
     }
     assert!(slices.iter().all(|work| (1..=1_000).contains(&work.effort)), "{slices:?}");
     assert_eq!(slices.iter().map(|work| work.passed).sum::<usize>(), 5_010);
-    assert_eq!(slices.iter().filter(|work| work.effort == 4).count(), 2, "4 MiB end a slice");
+    assert_eq!(slices.iter().filter(|work| work.effort == 4).count(), 2, "256 KiB end a slice");
 }
 
 #[test]
