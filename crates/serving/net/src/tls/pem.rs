@@ -106,7 +106,7 @@ impl Pem {
             if let Some(block) = open.take_if(|_| line.starts_with(END)) {
                 pem.blocks.push(block);
                 // The next block follows at once if a joined file had no final line end.
-                // Its dashes must not complete an END line that is cut off.
+                // The dashes of its BEGIN line must not complete an END line that is cut off.
                 let rest = &line[END.len()..];
                 let closed = rest.split(BEGIN).next().and_then(|own| own.find(DASHES));
                 line = closed.map_or(rest, |at| &rest[at + DASHES.len()..]);
