@@ -14,6 +14,7 @@ import (
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
 	"quorate/compat/internal/measure"
 )
 
@@ -22,7 +23,6 @@ const (
 	restoreJudgedMB = 2000
 	restoreRatioMax = 0.5
 	restorePeakMax  = 512 // MiB
-	restoreTimeout  = 20 * time.Minute
 	restoreBatch    = 100 // puts in a transaction
 	restoreQuota    = "--quota-backend-bytes=8000000000"
 )
@@ -37,7 +37,7 @@ func TestRestoreTimeAndMemory(t *testing.T) {
 		t.Run(kind.String(), func(t *testing.T) {
 			c := harness.NewCluster(t, false, []harness.Kind{kind, kind, kind}, restoreQuota)
 			begun := time.Now()
-			measure.Concurrently(t, 3, 3, func(i int) error { return restoreAndServe(c.Members[i-1], file) })
+			measure.Concurrently(t, 3, 3, func(i int) error { return fixture.RestoreAndServe(c.Members[i-1], file, margin) })
 			took[kind] = time.Since(begun).Seconds()
 			highest := 0
 			for _, m := range c.Members {
@@ -105,19 +105,4 @@ func filledSnapshot(t *testing.T, megabytes, valueBytes int) (file string, keys 
 	}
 	t.Logf("evidence: a snapshot of %d MB, with %d values of %d bytes", info.Size()/1e6, keys, valueBytes)
 	return file, keys
-}
-
-func restoreAndServe(m *harness.Member, file string) error {
-	// etcd's self-checks would add to its time.
-	m.Env = []string{"ETCD_VERIFY="}
-	if m.Kind == harness.Ours {
-		m.Flags = []string{restoreQuota, "--restore-from=" + file}
-	} else if _, err := harness.Etcdutl("snapshot", "restore", file, "--data-dir", m.Dir, "--name", m.Name, "--initial-cluster", m.Initial,
-		"--initial-advertise-peer-urls", m.PeerURL(), fmt.Sprint("--bump-revision=", margin), "--mark-compacted"); err != nil {
-		return err
-	}
-	if err := m.Spawn(); err != nil {
-		return err
-	}
-	return m.WaitReady(restoreTimeout)
 }

@@ -29,6 +29,7 @@ const loadTimeout = 5 * time.Minute
 type cluster struct {
 	t       *testing.T
 	ctx     context.Context
+	all     *harness.Cluster
 	members []*harness.Member
 	clients []*clientv3.Client
 	// tlsFlags let a tool connect, if the members require certificates.
@@ -39,7 +40,7 @@ func launch(t *testing.T, s server, members, connections int, mutualTLS bool, fl
 	ctx, cancel := context.WithTimeout(t.Context(), loadTimeout)
 	t.Cleanup(cancel)
 	prepared := harness.NewCluster(t, false, slices.Repeat([]harness.Kind{s.kind}, members), flags...)
-	c := &cluster{t: t, ctx: ctx, members: prepared.Members}
+	c := &cluster{t: t, ctx: ctx, all: prepared, members: prepared.Members}
 	var config *tls.Config
 	if mutualTLS {
 		dir := requireCertificates(t, prepared)

@@ -3,50 +3,67 @@
 package performance
 
 import (
-	"context"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/measure"
 )
 
 const (
 	// A pod has 10 to 70 KB. Four of its five changes store it.
 	podBytesMean     = 20_000
-	podChangesRate   = 1500
-	storedBytesRate  = podChangesRate * podBytesMean * 4 / 5
+	changeBytesMean  = podBytesMean * 4 / 5
 	largePodsPerNode = 150
+	podsPrefix       = "/quorate-bench/kubernetes/pods/"
+	benchClients     = 128
+
+	// fileToUseMax bounds the largest file, relative to the most that was in use.
+	fileToUseMax = 1.25
 )
 
-// TestMeasureLargePods sends a real cluster's load to one member, whose database is half live pods and half history.
-func TestMeasureLargePods(t *testing.T) { compareRounds(t, 1, []load{{"pods", largePods}}) }
+// A podLoad is a real cluster's load, under which the database is half live pods and half history.
+type podLoad struct {
+	bytes int // of the database just before a compaction
+	rate  int // changes of pods a second
+}
 
-func largePods(t *testing.T, s server) []figure {
-	half := harness.Scaled(t, "database mb", 200, 30_000) * 1_000_000 / 2
-	seconds := harness.Scaled(t, "seconds", 10, 3600)
-	flags := []string{quiet, ampleQuota}
-	if s.kind != harness.Real {
-		flags = append(flags, "--memory-limit=2GiB")
+func (l podLoad) nodes() int { return l.bytes / 2 / podBytesMean / largePodsPerNode }
+
+// interval is the time between compactions. History is longest just before one, when it spans two intervals.
+func (l podLoad) interval() time.Duration {
+	return time.Duration(l.bytes/2/(l.rate*changeBytesMean/1000)/2) * time.Millisecond
+}
+
+func largeFlags(s server) []string {
+	if s.kind == harness.Real {
+		return []string{quiet, ampleQuota}
 	}
-	c := launch(t, s, 1, 1, false, flags...)
-	// History is longest just before a compaction, when it spans two intervals.
-	interval := time.Duration(half/(storedBytesRate/1000)/2) * time.Millisecond
-	nodes := half / podBytesMean / largePodsPerNode
+	return []string{quiet, ampleQuota, "--memory-limit=2GiB"}
+}
+
+// send sends the load to c.members, and meanwhile calls observe with the bytes that the first of them has in use.
+func (l podLoad) send(c *cluster, duration time.Duration, observe func(inUse int64)) (figures []figure) {
 	var inUse, file int64
 	peaks := map[time.Time]float64{}
 	rows, failed := c.benchKubernetes(func() {
 		peaks[time.Now()] = c.peakMiB()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if status, err := c.client(0).Status(ctx, c.members[0].Endpoint()); err == nil {
+		if status, err := c.members[0].Status(); err == nil {
 			inUse, file = max(inUse, status.DbSizeInUse), max(file, status.DbSize)
+			observe(status.DbSizeInUse)
 		}
-	}, fmt.Sprint("--nodes=", nodes), fmt.Sprint("--pods-per-node=", largePodsPerNode), "--pod-size=10000", "--pod-size-max=70000",
-		fmt.Sprint("--rate=", nodes/10), fmt.Sprint("--pod-rate=", podChangesRate), "--events",
-		fmt.Sprint("--compaction-interval=", interval), fmt.Sprintf("--duration=%ds", seconds))
-	if failed > 0 && s.kind != harness.Real {
-		t.Errorf("%d requests have failed: %+v", failed, rows)
+	}, fmt.Sprint("--nodes=", l.nodes()), fmt.Sprint("--pods-per-node=", largePodsPerNode), "--pod-size=10000", "--pod-size-max=70000",
+		fmt.Sprint("--rate=", l.nodes()/10), fmt.Sprint("--pod-rate=", l.rate), "--events", fmt.Sprint("--clients=", benchClients),
+		fmt.Sprint("--compaction-interval=", l.interval()), fmt.Sprint("--duration=", duration))
+	c.t.Logf("%+v", rows)
+	if ratio := float64(file) / float64(inUse); c.members[0].Kind != harness.Real && (failed > 0 || ratio > fileToUseMax) {
+		c.t.Errorf("%d requests have failed, and the file has grown to %.2f times the most that was in use", failed, ratio)
 	}
 	var peak float64
 	for at, memory := range peaks {
@@ -54,14 +71,102 @@ func largePods(t *testing.T, s server) []figure {
 			peak = max(peak, memory)
 		}
 	}
-	during, between := rows["write during"].p99Millis(), rows["write between"].p99Millis()
+	changes := rows["pod created"].Requests + rows["pod updated"].Requests + rows["pod deleted"].Requests
 	return []figure{
 		{"failed requests", float64(failed)},
+		{"changes of pods a second", float64(changes) / rows["renewal"].Seconds},
 		{"compactions", float64(rows["compaction"].Requests)},
-		{"p99 of writes between compactions, ms", between},
-		{"p99 of writes during compactions, ms", during},
+		{"slowest compaction, s", rows["compaction"].Latency.Slowest},
+		{"p99 of updates of pods, ms", rows["pod updated"].p99Millis()},
+		{"p99 of writes between compactions, ms", rows["write between"].p99Millis()},
+		{"p99 of writes during compactions, ms", rows["write during"].p99Millis()},
 		{"most in use, GB", float64(inUse) / 1e9},
 		{"largest file, GB", float64(file) / 1e9},
 		{"peak memory, MiB", peak},
+	}
+}
+
+// TestMeasureLargePods sends the load to one member. The size scales with the time, so a run has about ten compactions.
+func TestMeasureLargePods(t *testing.T) {
+	compareRounds(t, 1, []load{{"pods", func(t *testing.T, s server) []figure {
+		l := podLoad{harness.Scaled(t, "database mb", 200, 30_000) * 1_000_000, 1500}
+		duration := time.Duration(harness.Scaled(t, "seconds", 10, 3600)) * time.Second
+		return l.send(launch(t, s, 1, 1, false, largeFlags(s)...), duration, func(int64) {})
+	}}})
+}
+
+// TestMeasureLargePodsInACluster sends the load to three members. Once their databases are full, it saves a snapshot and
+// replaces a member. Afterwards it restores three members from the snapshot.
+func TestMeasureLargePodsInACluster(t *testing.T) {
+	compareRounds(t, 1, []load{{"pods", largePodsInACluster}})
+}
+
+func largePodsInACluster(t *testing.T, s server) []figure {
+	// The three members share one disk, so each gets a third of the rate of a single one.
+	l := podLoad{harness.Scaled(t, "database mb", 200, 8_500) * 1_000_000, 500}
+	c := launch(t, s, 3, 1, false, largeFlags(s)...)
+	c.all.Env, c.all.Learns = []string{"ETCD_VERIFY="}, hangTimeout
+	c.all.MoveLeader(c.members[0])
+	leaving := c.members[2]
+	c.members = c.members[:2]
+	file := filepath.Join(t.TempDir(), "snapshot.db")
+	var chores []figure
+	timed := func(row string, chore func()) {
+		begun := time.Now()
+		chore()
+		chores = append(chores, figure{row, time.Since(begun).Seconds()})
+	}
+	figures := l.send(c, 3*l.interval(), func(inUse int64) {
+		if chores == nil && inUse >= int64(l.bytes)*95/100 {
+			timed("saving a snapshot, s", func() { expect.Succeeds(t)(c.members[1].Etcdctl("snapshot", "save", file)) })
+			c.all.Remove(leaving)
+			c.must(os.RemoveAll(leaving.Dir))
+			timed("new member, until it votes, s", func() { c.replace(s) })
+		}
+	})
+	revision := c.all.Settle()
+	requireEqualHashes(t, c.all.Members, revision)
+	for _, m := range c.all.Members {
+		m.Kill()
+		c.must(os.RemoveAll(m.Dir))
+	}
+
+	restored := harness.NewCluster(t, false, slices.Repeat([]harness.Kind{s.kind}, 3), largeFlags(s)...)
+	timed("restore, until all members serve, s", func() {
+		measure.Concurrently(t, 3, 3, func(i int) error {
+			restored.Members[i-1].Bin = s.binary
+			return fixture.RestoreAndServe(restored.Members[i-1], file, 1_000_000_000)
+		})
+	})
+	for _, m := range restored.Members {
+		// Each client may be between the deletion and the creation of a pod.
+		if missing := l.nodes()*largePodsPerNode - int(fixture.CountKeys(restored.ClientOf(m), podsPrefix)); missing < 0 || missing > benchClients {
+			t.Errorf("%s lacks %d pods after the restore", m.Name, missing)
+		}
+	}
+	return append(append(figures, figure{"snapshot, GB", float64(expect.ResultOf(os.Stat(file))(t).Size()) / 1e9}), chores...)
+}
+
+// replace adds a learner, and promotes it once it has caught up.
+func (c *cluster) replace(s server) {
+	learner := c.all.Join(s.kind, true)
+	for begun := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		leader, leaderErr := c.members[0].Status()
+		if own, err := learner.Status(); err == nil && leaderErr == nil && own.Header.Revision >= leader.Header.Revision {
+			break
+		}
+		if !learner.Running() || time.Since(begun) > hangTimeout {
+			c.t.Fatalf("the new member did not catch up:\n%s", learner.LogTail(20))
+		}
+	}
+	c.all.Promote(learner)
+}
+
+func requireEqualHashes(t *testing.T, members []*harness.Member, revision int64) {
+	first := fixture.HashAt(t, members[0], revision)
+	for _, m := range members[1:] {
+		if own := fixture.HashAt(t, m, revision); own.Hash != first.Hash || own.CompactRevision != first.CompactRevision {
+			t.Errorf("%s has %v, but %s has %v", m.Name, own, members[0].Name, first)
+		}
 	}
 }
