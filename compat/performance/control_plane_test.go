@@ -107,7 +107,7 @@ func (p *plane) start(program string, args ...string) int {
 	command.Dir, command.Stdout, command.Stderr = p.files.Dir, log, log
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
-		p.t.Fatalf("%v; put Kubernetes' server binaries in the PATH", err)
+		p.t.Fatalf("%v; run `go run ./cmd/kubernetes build`, and add bin/kubernetes/bin to the PATH", err)
 	}
 	p.t.Cleanup(func() {
 		_ = command.Process.Kill()

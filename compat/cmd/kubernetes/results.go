@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,6 +22,27 @@ type results struct {
 	verdicts map[string]string // PASS, FAIL or SKIP, by the name of the test
 	servers  int
 	err      error // why the run is incomplete
+}
+
+// record runs a test program, and saves its output.
+func record(cmd *exec.Cmd, log string) results {
+	file, err := os.Create(log)
+	if err != nil {
+		return results{err: err}
+	}
+	defer file.Close()
+	cmd.Stdout, cmd.Stderr = file, file
+	ended := cmd.Run()
+	output, err := os.ReadFile(log)
+	if err != nil {
+		return results{err: err}
+	}
+	r := parse(string(output))
+	// A program can also fail after its tests, as when it finds leaked goroutines.
+	if len(r.topLevel("FAIL")) == 0 {
+		r.err = errors.Join(r.err, ended)
+	}
+	return r
 }
 
 func parse(output string) results {
@@ -39,7 +62,14 @@ func (r results) cells() string {
 	for _, verdict := range r.verdicts {
 		counts[verdict]++
 	}
-	return fmt.Sprintf("%d | %d | %d | %d", counts["PASS"], counts["FAIL"], counts["SKIP"], r.servers)
+	return fmt.Sprintf("%d | %d | %d", counts["PASS"], counts["FAIL"], counts["SKIP"])
+}
+
+// topLevel lists the tests with that verdict, without subtests.
+func (r results) topLevel(verdict string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.verdicts)), func(name string) bool {
+		return r.verdicts[name] != verdict || strings.Contains(name, "/")
+	})
 }
 
 // differences lists the tests that pass only with etcd. An incomplete run counts too, because it could hide some.
