@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 
 /// The number of log lines that are shown when a quiet program fails.
 const TAIL_LINES_MAX: usize = 300;
+
+/// The number of failed tests that an error names.
+const NAMED_FAILURES_MAX: usize = 5;
 
 /// The text after this marker in an output line is a result, which a proof repeats at its end.
 const EVIDENCE: &str = "evidence: ";
@@ -22,6 +25,8 @@ const SIZE: &str = "scaled size: ";
 pub(crate) struct Counts {
     pub(crate) passed: usize,
     pub(crate) failed: usize,
+    /// The names of failed tests. Only Go reports them.
+    pub(crate) failures: Vec<String>,
     /// The names of skipped tests. Only Go reports them.
     pub(crate) skipped: Vec<String>,
     /// The evidence lines that the program printed.
@@ -34,6 +39,7 @@ impl Counts {
     pub(crate) fn add(&mut self, other: &Counts) {
         self.passed += other.passed;
         self.failed += other.failed;
+        self.failures.extend(other.failures.iter().cloned());
         self.skipped.extend(other.skipped.iter().cloned());
         self.evidence.extend(other.evidence.iter().cloned());
         self.sizes.extend(other.sizes.iter().cloned());
@@ -78,10 +84,14 @@ impl Counts {
                 || line.starts_with("panic");
         };
         let (verdict, name) = rest.split_once(": ").unwrap_or((rest, ""));
+        let name = name.split(' ').next().unwrap_or_default().to_owned();
         match verdict {
             "PASS" => self.passed += 1,
-            "FAIL" => self.failed += 1,
-            "SKIP" => self.skipped.push(name.split(' ').next().unwrap_or_default().to_owned()),
+            "FAIL" => {
+                self.failed += 1;
+                self.failures.push(name);
+            }
+            "SKIP" => self.skipped.push(name),
             _ => return false,
         }
         verdict != "PASS"
@@ -98,14 +108,17 @@ pub(crate) struct Job {
     program: String,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
-    /// If set, all output goes to this file, and only results and evidence are printed.
+    /// If set, this file gets all output.
     log: Option<PathBuf>,
+    /// Whether only results and evidence are printed.
+    is_quiet: bool,
 }
 
 impl Job {
     pub(crate) fn new(program: &str, arguments: &[&str]) -> Job {
         let arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
-        Job { program: program.to_owned(), arguments, environment: Vec::new(), log: None }
+        let program = program.to_owned();
+        Job { program, arguments, environment: Vec::new(), log: None, is_quiet: false }
     }
 
     /// A job that runs cargo.
@@ -123,9 +136,12 @@ impl Job {
         self
     }
 
-    pub(crate) fn quietly(mut self, log: &Path) -> Job {
-        self.log = Some(log.to_owned());
-        self
+    pub(crate) fn logged(self, log: &Path) -> Job {
+        Job { log: Some(log.to_owned()), ..self }
+    }
+
+    pub(crate) fn quietly(self, log: &Path) -> Job {
+        Job { is_quiet: true, ..self.logged(log) }
     }
 
     /// Makes the program use only the CPU time that other programs leave idle.
@@ -183,14 +199,16 @@ impl Job {
         if status.success() && counts.failed == 0 {
             return Ok(counts);
         }
-        if let Some(path) = &self.log {
+        if let Some(path) = self.log.as_ref().filter(|_| self.is_quiet) {
             let text = std::fs::read(path)?;
             let text = String::from_utf8_lossy(&text);
             let lines: Vec<&str> = text.lines().collect();
             let tail = &lines[lines.len().saturating_sub(TAIL_LINES_MAX)..];
             println!("{}", tail.join("\n"));
         }
-        bail!("`{}`: {status}, {} tests failed", self.shown(), counts.failed)
+        let names = counts.failures.iter().take(NAMED_FAILURES_MAX).map(|name| format!(", {name}"));
+        let cause = anyhow!("{status}, {} tests failed{}", counts.failed, String::from_iter(names));
+        Err(cause.context(format!("`{}`", self.shown())))
     }
 
     /// Runs a program whose tests are expected to fail and to print the reason as evidence.
@@ -216,29 +234,28 @@ impl Job {
     pub(crate) fn run_to_any_end(&self, directory: &Path) -> Result<(ExitStatus, Counts)> {
         let shown = self.shown();
         let mut command = self.command(directory);
-        let mut log = match &self.log {
-            Some(path) => {
-                let file = File::create(path).with_context(|| path.display().to_string())?;
-                command.stderr(file.try_clone()?);
-                Some(BufWriter::new(file))
-            }
-            None => None,
+        let create = |path: &PathBuf| File::create(path).context(path.display().to_string());
+        let mut log = self.log.as_ref().map(create).transpose()?;
+        let (output, input) = std::io::pipe()?;
+        match &log {
+            Some(file) if self.is_quiet => command.stderr(file.try_clone()?),
+            Some(_) => command.stderr(input.try_clone()?),
+            None => &mut command,
         };
-        let mut child = command.stdout(Stdio::piped()).spawn().with_context(|| shown.clone())?;
-        let output = child.stdout.take().context("the program has no stdout pipe")?;
+        let mut child = command.stdout(input).spawn().context(shown)?;
+        // The output ends only after this process has closed its end of the pipe too.
+        drop(command);
         let mut counts = Counts::default();
         for line in BufReader::new(output).split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();
             let wanted = counts.take(&line);
+            // Without a buffer, the log is complete also if this process is killed.
             if let Some(log) = &mut log {
-                writeln!(log, "{line}")?;
+                log.write_all(format!("{line}\n").as_bytes())?;
             }
-            if wanted || log.is_none() {
+            if wanted || !self.is_quiet {
                 println!("{line}");
             }
-        }
-        if let Some(mut log) = log {
-            log.flush()?;
         }
         Ok((child.wait()?, counts))
     }
@@ -252,6 +269,16 @@ mod tests {
     fn a_shown_command_can_be_pasted_into_a_shell() {
         let job = Job::new("go", &["test", "-run", "^(TestA|TestB)$", "."]).env("SEED", "1");
         assert_eq!(job.shown(), "SEED=1 go test -run '^(TestA|TestB)$' .");
+    }
+
+    #[test]
+    fn a_failure_names_its_tests_and_leaves_both_streams_in_the_log() {
+        let log = std::env::temp_dir().join(format!("xtask-job-{}.log", std::process::id()));
+        let script = "echo why >&2; echo ' --- FAIL: TestA/seed-7 (1s)'; exit 1";
+        let error = Job::new("sh", &["-c", script]).logged(&log).run(Path::new(".")).unwrap_err();
+        assert_eq!(error.root_cause().to_string(), "exit status: 1, 1 tests failed, TestA/seed-7");
+        assert_eq!(std::fs::read_to_string(&log).unwrap(), "why\n --- FAIL: TestA/seed-7 (1s)\n");
+        std::fs::remove_file(log).unwrap();
     }
 
     #[test]
@@ -275,6 +302,7 @@ mod tests {
         let expected = Counts {
             passed: 36,
             failed: 4,
+            failures: vec!["TestA/b".to_owned()],
             skipped: vec!["TestC".to_owned()],
             evidence: vec!["12 crashes, seed 7".to_owned()],
             sizes: ["crashes: 12".to_owned()].into(),

@@ -2,10 +2,10 @@
 //!
 //! *Invariants.* Every run except a trial replaces the proof's row in the [`table`], whether it
 //! passed or failed. A run passes if each command has its expected result and skips no test. (Some
-//! commands must fail, to show that a check can fail.)
+//! commands must fail, to show that a check can fail.) No run overwrites the logs of another.
 
 use std::path::Path;
-use std::process::Command;
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
 
@@ -19,6 +19,12 @@ mod table;
 use options::Options;
 use proofs::{Line, PROOFS};
 pub(crate) use table::PAGE;
+
+/// The folder with the output of every command.
+const LOGS: &str = "target/proofs";
+
+/// The folder into which `compat/cmd/kubernetes` builds Kubernetes' servers.
+const KUBERNETES: &str = "compat/bin/kubernetes/bin";
 
 /// Runs the proof that the words name; without a name, lists the proofs.
 pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
@@ -34,7 +40,10 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
         .with_context(|| format!("unknown proof `{name}`; `cargo xtask prove` lists them"))?;
     let options = Options::parse(flags)?;
     let commit = commit(root)?;
-    let outcome = run_commands(root, proof.commands, &options);
+    let logs =
+        root.join(format!("{LOGS}/{name}-{}", SystemTime::UNIX_EPOCH.elapsed()?.as_millis()));
+    let outcome = run_commands(root, proof.commands, &options, &logs);
+    println!("the output is in {}", logs.display());
     if !options.is_trial() {
         let mut sizes = sizes(proof.commands, &options);
         sizes.extend(outcome.iter().flat_map(|counts| counts.sizes.clone()));
@@ -42,7 +51,8 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
             name,
             flags,
             sizes,
-            passed_tests: outcome.as_ref().ok().map(|counts| counts.passed),
+            passed_tests: (outcome.as_ref().map(|counts| counts.passed))
+                .map_err(|error| error.root_cause().to_string()),
             commit,
         };
         row.write(root)?;
@@ -52,10 +62,13 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn run_commands(root: &Path, commands: &[Line], options: &Options) -> Result<Counts> {
+fn run_commands(root: &Path, commands: &[Line], options: &Options, logs: &Path) -> Result<Counts> {
+    std::fs::create_dir_all(logs)?;
     let mut counts = Counts::default();
-    for line in commands.iter().filter(|line| !(options.is_built && line.builds_the_binary())) {
-        let (job, folder) = (job(root, line, options)?, root.join(line.folder));
+    let lines = commands.iter().filter(|line| !(options.is_built && line.builds_the_binary()));
+    for (number, line) in (1..).zip(lines) {
+        let job = job(root, line, options)?.logged(&logs.join(format!("{number}.log")));
+        let folder = root.join(line.folder);
         println!("{}$ {}", line.folder, job.shown());
         counts.add(&if line.fails { job.run_to_failure(&folder)? } else { job.run(&folder)? });
     }
@@ -81,6 +94,10 @@ fn job(root: &Path, line: &Line, options: &Options) -> Result<Job> {
     for (variable, value) in line.environment {
         job = job.env(variable, &options.setting(value));
     }
+    if line.needs_kubernetes {
+        let path = format!("{}:{}", root.join(KUBERNETES).display(), std::env::var("PATH")?);
+        job = job.env("PATH", &path);
+    }
     Ok(job)
 }
 
@@ -102,14 +119,10 @@ fn sizes(commands: &[Line], options: &Options) -> Vec<String> {
 }
 
 fn commit(root: &Path) -> Result<String> {
-    let git = |words: &[&str]| -> Result<String> {
-        let output = Command::new("git").args(words).current_dir(root).output()?;
-        ensure!(output.status.success(), "`git {}` failed; run this in a clone", words.join(" "));
-        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-    };
+    let git = |words: &[&str]| Job::new("git", words).output(root).context("run this in a clone");
     let changes = git(&["status", "--porcelain", "--untracked-files=no", &format!(":!{PAGE}")])?;
     let note = if changes.is_empty() { "" } else { " with changes" };
-    Ok(format!("`{}`{note}", git(&["rev-parse", "--short=8", "HEAD"])?))
+    Ok(format!("`{}`{note}", git(&["rev-parse", "--short=8", "HEAD"])?.trim()))
 }
 
 #[cfg(test)]
@@ -137,6 +150,7 @@ mod tests {
             ],
             words: &["sim", "--seeds", "SEED+2000/40", "-j", "2"],
             fails: false,
+            needs_kubernetes: false,
         };
         let options = Options::parse(&["--percent", "10"]).unwrap();
         assert_eq!(sizes(&[line], &options), ["crash seeds: 5", "seeds: 200"]);

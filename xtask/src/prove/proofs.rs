@@ -16,9 +16,15 @@ pub(super) struct Line {
     pub(super) words: &'static [&'static str],
     /// Whether the command is expected to fail.
     pub(super) fails: bool,
+    /// Whether the command runs the servers that [`KUBERNETES`] builds.
+    pub(super) needs_kubernetes: bool,
 }
 
 impl Line {
+    const fn with_kubernetes(self) -> Line {
+        Line { needs_kubernetes: true, ..self }
+    }
+
     /// The pattern of a Go test command that ends with `-run PATTERN`. Its packages are looked up.
     pub(super) fn go_pattern(&self) -> Option<&'static str> {
         match self.words {
@@ -43,7 +49,7 @@ const fn line(
     environment: &'static [(&'static str, &'static str)],
     words: &'static [&'static str],
 ) -> Line {
-    Line { folder, environment, words, fails: false }
+    Line { folder, environment, words, fails: false, needs_kubernetes: false }
 }
 
 const fn failing(
@@ -51,7 +57,7 @@ const fn failing(
     environment: &'static [(&'static str, &'static str)],
     words: &'static [&'static str],
 ) -> Line {
-    Line { folder, environment, words, fails: true }
+    Line { fails: true, ..line(folder, environment, words) }
 }
 
 const BUILD: Line = line(".", &[], &["cargo", "build", "--release"]);
@@ -63,6 +69,9 @@ const PACKAGE: Line = line(".", &[], &["cargo", "xtask", "release", "--relink", 
 
 /// Builds the published binary, on which performance is measured.
 const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
+
+/// Builds kube-apiserver and kube-controller-manager from the newest Go module of Kubernetes.
+const KUBERNETES: Line = line("compat", &[], &["go", "run", "./cmd/kubernetes", "build"]);
 
 /// Makes the Go tests follow the size of the run. Each test states its own sizes.
 const SCALE: (&str, &str) = ("COMPAT_SCALE", "100/0");
@@ -109,13 +118,13 @@ macro_rules! compat {
     };
 }
 
-/// Like `compat!`, but includes the long tests.
+/// Like `compat!`, but includes the long tests, and allows four hours.
 macro_rules! long {
     ($names:literal, $environment:expr) => {
         line(
             "compat",
             $environment,
-            &["go", "test", "-v", "-count=1", "-timeout=2h", "-tags=soak", "-run", $names],
+            &["go", "test", "-v", "-count=1", "-timeout=4h", "-tags=soak", "-run", $names],
         )
     };
 }
@@ -306,14 +315,22 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "No consistent list of a real kube-apiserver misses a preceding write. Measures such \
                 lists, the API server's CPU and the deletion of namespaces beside etcd, as medians \
                 of five rounds. A deletion includes a fixed wait of 5 s in the controller manager.",
-        commands: &[DIST, long!("^TestMeasureKubernetesReads$", MEASURED)],
+        commands: &[
+            DIST,
+            KUBERNETES,
+            long!("^TestMeasureKubernetesReads$", MEASURED).with_kubernetes(),
+        ],
     },
     Proof {
         name: "kine",
         claim: "A real kube-apiserver moves from kine, with SQLite, PostgreSQL and MariaDB, to \
                 three members, and its events to a fourth. All objects are equal, and an old \
                 watch resumes or is told to list again.",
-        commands: &[BUILD, long!("^TestKubernetesLeavesKine$", &[SCALE])],
+        commands: &[
+            BUILD,
+            KUBERNETES,
+            long!("^TestKubernetesLeavesKine$", &[SCALE]).with_kubernetes(),
+        ],
     },
     Proof {
         name: "prefix",
@@ -358,9 +375,16 @@ pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "large-pods",
         claim: "A member with 30 GB of large pods and their history serves an hour of updates, \
-                watches, lists and compactions with no failed request. Measures its latency, file \
-                and memory beside etcd.",
+                watches, lists and compactions with no failed request, in a file of at most 1.25 \
+                times the most that was in use. Measures its latency and memory beside etcd.",
         commands: &[DIST, long!("^TestMeasureLargePods$", MEASURED)],
+    },
+    Proof {
+        name: "large-pods-cluster",
+        claim: "Three members with 8 GB of large pods fail no request while a snapshot is saved and \
+                a member is replaced. Their hashes are equal, and the snapshot restores the pods. \
+                Measures each step beside etcd.",
+        commands: &[DIST, long!("^TestMeasureLargePodsInACluster$", MEASURED)],
     },
     Proof {
         name: "nodes",
@@ -656,7 +680,13 @@ pub(super) const PROOFS: &[Proof] = &[
         name: "kubernetes-storage",
         claim: "Every test of Kubernetes' etcd3 store and watch cache that passes with etcd also \
                 passes with Quorate.",
-        commands: &[BUILD, line("compat", &[], &["go", "run", "./cmd/kubestorage"])],
+        commands: &[BUILD, line("compat", &[], &["go", "run", "./cmd/kubernetes", "storage"])],
+    },
+    Proof {
+        name: "kubernetes-integration",
+        claim: "Kubernetes' integration tests of what the API server stores, lists and watches \
+                pass with Quorate, unmodified. Those that fail with etcd too are named.",
+        commands: &[BUILD, line("compat", &[], &["go", "run", "./cmd/kubernetes", "integration"])],
     },
     Proof {
         name: "managers",
@@ -665,11 +695,13 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             long!("^TestReplayOf.*$", &[]),
+            KUBERNETES,
             line(
                 "compat/envtest",
                 &[("TEST_ASSET_ETCD", "../../target/release/quorate")],
                 &["go", "test", "-v", "-count=1"],
-            ),
+            )
+            .with_kubernetes(),
         ],
     },
     Proof {
@@ -742,7 +774,9 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             line("web", &[], &["npm", "ci", "--ignore-scripts"]),
-            line("web", &[], &["node", "--import", "tsx", "tests/kubernetes/prove.ts"]),
+            KUBERNETES,
+            line("web", &[], &["node", "--import", "tsx", "tests/kubernetes/prove.ts"])
+                .with_kubernetes(),
         ],
     },
     Proof {
@@ -777,7 +811,12 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "kube-apiserver accepts the Helm chart, which refuses unsafe changes. Its pods lose \
                 no acknowledged write in any start order, with any TLS setting, and in a takeover \
                 from etcd.",
-        commands: &[BUILD, PACKAGE, as_root!("-parallel=4", "-tags=chart,full", "./chart")],
+        commands: &[
+            BUILD,
+            PACKAGE,
+            KUBERNETES,
+            as_root!("-parallel=4", "-tags=chart,full", "./chart").with_kubernetes(),
+        ],
     },
     Proof {
         name: "kubelet",

@@ -14,8 +14,8 @@ pub(super) struct Row<'a> {
     pub(super) name: &'a str,
     pub(super) flags: &'a [&'a str],
     pub(super) sizes: Vec<String>,
-    /// `None` if the run failed.
-    pub(super) passed_tests: Option<usize>,
+    /// An error says why the run failed.
+    pub(super) passed_tests: Result<usize, String>,
     pub(super) commit: String,
 }
 
@@ -46,10 +46,10 @@ impl Row<'_> {
     fn line(&self) -> String {
         let command = [&[self.name], self.flags].concat().join(" ");
         let sizes = if self.sizes.is_empty() { "fixed".to_owned() } else { self.sizes.join(", ") };
-        let result = match self.passed_tests {
-            None => "**failed**".to_owned(),
-            Some(0 | 1) => "passed".to_owned(),
-            Some(tests) => format!("{tests} tests passed"),
+        let result = match &self.passed_tests {
+            Err(cause) => format!("**failed**: {}", cause.replace(['|', '\n'], " ")),
+            Ok(0 | 1) => "passed".to_owned(),
+            Ok(tests) => format!("{tests} tests passed"),
         };
         format!("| `{command}` | {sizes} | {result} | {} |\n", self.commit)
     }
@@ -66,12 +66,12 @@ mod tests {
             name: "fuzz",
             flags: &["7"],
             sizes: vec!["seconds: 3".to_owned()],
-            passed_tests: None,
+            passed_tests: Err("TestA|b".to_owned()),
             commit: "abc".to_owned(),
         };
         assert_eq!(
             row.insert_into(&page("| `fuzz` | fixed | passed | old |")).unwrap(),
-            page("| `fuzz 7` | seconds: 3 | **failed** | abc |")
+            page("| `fuzz 7` | seconds: 3 | **failed**: TestA b | abc |")
         );
         assert!(row.insert_into("No table.").is_err());
         assert!(row.insert_into(include_str!("../../../docs/internals/evidence.md")).is_ok());
