@@ -5,6 +5,7 @@
 
 use std::task::{Poll, Waker};
 
+use base::mutant;
 use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
 use store::watch::{Batch, Lagging, Watched};
@@ -113,12 +114,11 @@ impl WatchStream {
 
     /// Removes the oldest events from the cache, and moves their cursor if access is granted.
     fn take_events(&mut self, access: Access) -> Option<Response> {
-        if is_on(Mutant::CancelledWatcherUnchecked)
-            && let Some(batch) =
-                self.live.batches.pop_front_if(|it| !self.watchers.contains_key(&it.watch))
-        {
-            return Some(Response::with_events(batch.watch, batch.revision, batch.events));
-        }
+        mutant!(
+            CancelledWatcherUnchecked if let Some(batch) =
+                self.live.batches.pop_front_if(|it| !self.watchers.contains_key(&it.watch)),
+            return Some(Response::with_events(batch.watch, batch.revision, batch.events))
+        );
         let (response, Span { revisions, last_event }) = self.read.pop_front().or_else(|| {
             let Batch { watch, subscription, revision, events } = self.live.batches.pop_front()?;
             let is_lost = is_on(Mutant::WatchDropsAtCompaction)
