@@ -52,6 +52,8 @@ var languages = []language{
 	}, 3 * time.Second},
 }
 
+var toolsOf = map[string][]string{"python": {"python3"}, "java": {"mvn"}, "node": {"npm"}, "shell": {"jq"}}
+
 // buildLanguages builds and returns the languages that COMPAT_LANGUAGES names, by default all and the naive programs.
 func buildLanguages(t *testing.T) []language {
 	build := func(words ...string) {
@@ -70,6 +72,7 @@ func buildLanguages(t *testing.T) []language {
 		case at < 0:
 			t.Fatalf("COMPAT_LANGUAGES: %q is none of go, python, java, node, shell and naive", name)
 		default:
+			harness.Need(t, toolsOf[name]...)
 			build(inRepository("scripts/examples"), "build", name)
 			chosen = append(chosen, languages[at])
 		}

@@ -22,7 +22,7 @@ func Need(t testing.TB, programs ...string) {
 		}
 		if _, err := exec.LookPath(program); err != nil {
 			command, _, _ := strings.Cut(rest, "\n")
-			t.Skipf("missing tool: %s; install it with `%s`", program, command)
+			t.Skipf("cannot run: missing tool: %s; install it with `%s`", program, command)
 		}
 	}
 }
@@ -31,6 +31,6 @@ func Need(t testing.TB, programs ...string) {
 func NeedRoot(t testing.TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("creating namespaces needs root")
+		t.Skip("cannot run: creating namespaces needs root")
 	}
 }

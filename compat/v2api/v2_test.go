@@ -99,7 +99,10 @@ func randomV2Call(r *rand.Rand) httpcall.V2Call {
 // so must the whole tree at regular checks.
 func TestV2RandomRequestsMatchEtcd(t *testing.T) {
 	harness.Parallel(t)
-	seed := int64(harness.EnvInt(t, "SEED", 1))
+	seed := int64(1)
+	if harness.Full() {
+		seed = harness.Seed(t)
+	}
 	r := rand.New(rand.NewSource(seed))
 	pair := v2Pair(t)
 	seen, differences := map[string]int{}, 0

@@ -173,7 +173,7 @@ fn run_steps(root: &Path, steps: &[Step<'_>]) -> Result<()> {
 }
 
 /// Whether this value of the variable `CI` is true.
-fn is_ci(ci: Option<&str>) -> bool {
+pub(crate) fn is_ci(ci: Option<&str>) -> bool {
     !matches!(ci, None | Some("" | "false" | "0"))
 }
 

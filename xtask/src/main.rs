@@ -85,14 +85,12 @@ fn run(words: &[&str]) -> Result<()> {
             }
             Ok(())
         }
-        ["test", name, rest @ ..] if let Some(chosen) = subject::words(name) => match rest {
-            [] | ["--rust"] => subject::run(&root(), chosen, !rest.is_empty()),
-            _ => {
-                println!("with these arguments, `{name}` is a filter of cargo, and no subject");
-                test_build::cargo(&root(), "test", &words[1..])?.run(&root()).map(drop)
-            }
-        },
-        ["test", words @ ..] => test_build::cargo(&root(), "test", words)?.run(&root()).map(drop),
+        ["test", name, rest @ ..]
+            if let (Some(chosen), [] | ["--rust"]) = (subject::words(name), rest) =>
+        {
+            subject::run(&root(), chosen, !rest.is_empty())
+        }
+        ["test", words @ ..] => subject::run_filtered(&root(), words),
         ["tidy"] => tidy::run(&root()),
         ["cluster"] => cluster::run(&root(), "3"),
         ["cluster", members] => cluster::run(&root(), members),

@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::job::{Counts, Job};
 use crate::tidy::words::parts;
@@ -34,13 +34,16 @@ pub(crate) const SUBJECTS: [(&str, &[&str]); 11] = [
     ("compaction", &["compaction", "compact", "compacted"]),
     ("consensus", &["raft", "vote", "failover", "leader", "leadership", "election"]),
     ("doctor", &["doctor", "diagnosis"]),
-    ("leases", &["lease", "renew", "renewal"]),
+    ("leases", &["lease", "renew", "renewal", "keepalive", "ttl"]),
     ("locks", &["lock", "unlock", "campaign"]),
     ("membership", &["membership", "learner", "join", "joined", "founder", "procedure"]),
     ("storage", &["storage", "wal", "crash", "defrag", "defragmentation"]),
     ("tls", &["tls", "certificate", "pem"]),
     ("watches", &["watch", "watcher"]),
 ];
+
+/// The Go test whose subtests compare the answers to every kind of request with etcd's.
+const ALL_ANSWERS: &str = "TestResponsesMatchEtcd";
 
 /// The words of a subject, if `name` is one.
 pub(crate) fn words(name: &str) -> Option<&'static [&'static str]> {
@@ -55,14 +58,35 @@ pub(crate) fn run(root: &Path, words: &[&str], is_rust_only: bool) -> Result<()>
         return Ok(());
     }
     if let Some(reason) = tools::missing(&["go"]) {
+        ensure!(!ci::is_ci(std::env::var("CI").ok().as_deref()), "CI does not skip: {reason}");
         println!("Go: skipped, {reason}");
         return Ok(());
     }
     let mut tests = go_tests::untagged(root)?;
-    tests.retain(|test| has_word(&format!("{} {}", test.path, test.name), words));
-    let binary = test_build::incremental_binary(root)?;
+    tests.retain(|test| {
+        test.name == ALL_ANSWERS || has_word(&format!("{} {}", test.path, test.name), words)
+    });
+    let binary = match std::env::var_os("QUORATE_BIN") {
+        Some(named) => std::path::absolute(named)?,
+        None => test_build::incremental_binary(root)?,
+    };
     let go = ci::run_go_tests(root, &binary, &tests)?;
     println!("Go: {} tests and subtests passed", go.passed);
+    Ok(())
+}
+
+/// Passes words that name no subject to `cargo test`.
+pub(crate) fn run_filtered(root: &Path, words: &[&str]) -> Result<()> {
+    const LIST: &str = "`cargo xtask subjects` lists them";
+    ensure!(!words.contains(&"--rust"), "usage: cargo xtask test SUBJECT --rust; {LIST}");
+    let filter = words.first().filter(|word| !word.starts_with('-'));
+    if let Some(filter) = filter {
+        println!(
+            "`{filter}` filters all Rust tests by name, and is not taken as a subject; {LIST}"
+        );
+    }
+    let counts = test_build::cargo(root, "test", words)?.run(root)?;
+    ensure!(filter.is_none() || words.len() > 1 || counts.passed > 0, "no test has that name");
     Ok(())
 }
 
@@ -136,6 +160,7 @@ mod tests {
     fn every_subject_has_tests_in_both_languages() {
         let root = crate::root();
         let tests = go_tests::untagged(&root).unwrap();
+        assert!(tests.iter().any(|test| test.name == ALL_ANSWERS));
         for (name, words) in SUBJECTS {
             assert!(has_test(&root.join("crates"), &root, words).unwrap(), "{name}");
             assert!(tests.iter().any(|test| has_word(&test.name, words)), "{name}");

@@ -7,7 +7,7 @@
 //!
 //! *Contract.* `compat/harness/timing.go`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -62,6 +62,9 @@ const MESSAGE_CHARS_MAX: usize = 300;
 
 /// The text before the test's name in the line that `harness.Timing` logs.
 const TIMING_MARK: &str = ": timing failure in ";
+
+/// The text before the reason for which `harness.Need` skips a test.
+const SKIP_MARK: &str = ": cannot run: ";
 
 /// The prefix of the line that `harness.Main` prints for a panic in a member's log.
 const PANIC_MARK: &str = "panic of a member: ";
@@ -129,9 +132,9 @@ fn compare(
     let (status, mut counts) = first.run_to_any_end(&module)?;
     let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
     print!("{}", report(&log));
-    for (name, reason) in skips(&log, super::is_ci(std::env::var("CI").ok().as_deref()))? {
-        println!("skipped {name}: {reason}");
-        counts.skipped.retain(|skipped| skipped != name);
+    for (reason, names) in skips(&log, super::is_ci(std::env::var("CI").ok().as_deref()))? {
+        println!("skipped {}: {reason}", names.join(", "));
+        counts.skipped.retain(|skipped| !names.contains(&skipped.as_str()));
     }
     let rerun = verdict(status.success(), &log)?;
     counts.failed -= log.lines().filter(|line| is_without_tests(line, selection)).count();
@@ -217,13 +220,20 @@ fn missed_timing(log: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// The tests and subtests that could not run on this machine, each with its last message. In CI,
-/// such a test is an error.
-fn skips(log: &str, is_ci: bool) -> Result<Vec<(&str, &str)>> {
+/// The tests and subtests that could not run on this machine, by their reason. In CI, such a test
+/// is an error.
+fn skips(log: &str, is_ci: bool) -> Result<BTreeMap<&str, Vec<&str>>> {
     let skipped = &with_result(log, "SKIP") - &missed_timing(log);
     ensure!(skipped.is_empty() || !is_ci, "CI does not skip tests, but skipped {skipped:?}");
-    let reason = |name| output_of(log, name).last().map_or("", |line| line.trim());
-    Ok(Vec::from_iter(skipped.into_iter().map(|name| (name, reason(name)))))
+    let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+    for name in skipped {
+        // A test's cleanups can log after the skip.
+        let output = output_of(log, name);
+        let marked = output.iter().find_map(|line| Some(line.split_once(SKIP_MARK)?.1));
+        let reason = marked.or(output.last().map(|line| line.trim()));
+        by_reason.entry(reason.unwrap_or_default()).or_default().push(name);
+    }
+    Ok(by_reason)
 }
 
 fn top_level(name: &str) -> &str {
@@ -329,9 +339,12 @@ mod tests {
 
     #[test]
     fn any_other_skip_is_named_and_fails_ci() {
-        let skipped = "=== RUN   TestB\n    b_test.go:1: no tmux\n--- SKIP: TestB (0s)\n";
-        let log = format!("{LATE}{skipped}");
-        assert_eq!(skips(&log, false).unwrap(), [("TestB", "b_test.go:1: no tmux")]);
+        let skip = |name| {
+            let output = "    b_test.go:1: cannot run: no tmux\n    parallel.go:4: a cleanup";
+            format!("=== RUN   {name}\n{output}\n--- SKIP: {name} (0s)\n")
+        };
+        let log = [LATE, &skip("TestB"), &skip("TestC")].concat();
+        assert_eq!(skips(&log, false).unwrap(), [("no tmux", vec!["TestB", "TestC"])].into());
         assert!(skips(&log, true).is_err());
     }
 
@@ -383,5 +396,7 @@ mod tests {
         let timing = include_str!("../../../compat/harness/timing.go");
         assert!(timing.contains(&format!("\"{}\"", TIMING_MARK.trim_start_matches([':', ' ']))));
         assert!(include_str!("../../../compat/harness/main.go").contains(PANIC_MARK));
+        let need = include_str!("../../../compat/harness/need.go");
+        assert_eq!(need.matches(&SKIP_MARK[2..]).count(), need.matches("t.Skip").count());
     }
 }

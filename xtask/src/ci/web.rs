@@ -41,7 +41,7 @@ pub(super) fn prepare(root: &Path, builds: &Background) -> Result<Outcome> {
 /// Runs the step after [`prepare`]. The comparison step has built etcd before.
 pub(super) fn run(root: &Path, builds: &Background) -> Result<Outcome> {
     let web = root.join("web");
-    need!(["npm"]);
+    need!(["npm", "openssl"]);
     builds.wait()?;
     let mut counts = test(Job::new("npm", &["test"]), &web)?;
     check_build(root)?;
