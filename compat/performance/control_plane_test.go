@@ -173,7 +173,7 @@ func (p *plane) write(resource string) int64 {
 // notifications returns how many progress notifications the API server has received.
 func (p *plane) notifications() (total int) {
 	for line := range strings.Lines(string(p.read("GET", "/metrics", ""))) {
-		if strings.HasPrefix(line, "etcd_bookmark_counts{") {
+		if strings.HasPrefix(line, "etcd_bookmark_total{") {
 			total += int(expect.ResultOf(strconv.ParseFloat(strings.Fields(line)[1], 64))(p.t))
 		}
 	}
