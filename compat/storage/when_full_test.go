@@ -48,6 +48,10 @@ func TestFullFollowerCompacts(t *testing.T) {
 		}
 	}
 	expect.Eventually(t, "the prefix is logged", func() bool { return strings.Contains(follower.Log(), `history":"/app/busy/"`) })
+	// The last puts may have filled the database again. Nothing may compact while the members are compared.
+	harness.MustStop(t, follower)
+	follower.Flags = smallQuotaFlags
+	c.Start(follower)
 	c.Agree(1)
 }
 
