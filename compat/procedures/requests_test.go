@@ -57,6 +57,9 @@ func (m *machine) keys(limit time.Duration) (keys []string, err error) {
 
 // setMember adds or removes the member with a peer URL, unless the cluster already is as wanted.
 func (m *machine) setMember(url string, isWanted bool) error {
+	if _, err := m.keys(shortPatience); err != nil {
+		return err
+	}
 	return m.insist(patience, func(ctx context.Context) error {
 		cluster := pb.NewClusterClient(m.connection)
 		list, err := cluster.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})

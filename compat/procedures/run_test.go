@@ -121,10 +121,6 @@ func (r *run) doOn(m *machine, s step) error {
 		return r.stall(m, r.machines[s.argument])
 	case "add", "invite", "remove":
 		if s.verb != "invite" || !slices.Contains(r.programOf(m).flags, "--auto-join") {
-			// The step before may have cost the quorum, which returns only with a supervisor's next restart.
-			if err := r.wait(s.argument); err != nil {
-				return err
-			}
 			return r.machines[s.argument].setMember(m.PeerURL(), s.verb != "remove")
 		}
 	case "write":
