@@ -25,6 +25,9 @@ const LOST_HEARTBEATS: u32 = 10;
 /// rejections, and some of those may arrive after the acknowledgement.
 const LOST_REJECTIONS: u32 = 5;
 
+/// The rounds of such rejections after which the follower no longer counts as active.
+const INACTIVE_REJECTIONS: u32 = 2;
+
 /// A line for the process log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
@@ -158,6 +161,10 @@ impl Raft {
         let Some(progress) = self.tracker.progress_mut(from) else { return false };
         if last >= progress.matched {
             return false;
+        }
+        if progress.loss_reports >= INACTIVE_REJECTIONS {
+            // Its answers would keep a leader that can commit nothing, until the follower exits.
+            progress.mark_inactive();
         }
         if !std::mem::take(&mut progress.has_answered_heartbeat) {
             return true;

@@ -104,6 +104,11 @@ impl Progress {
         (self.recent_active, self.has_responded) = (true, true);
     }
 
+    /// Counts the member as inactive until its next response.
+    pub(crate) fn mark_inactive(&mut self) {
+        (self.recent_active, self.has_responded) = (false, false);
+    }
+
     /// Resets everything except `is_learner` for a new term. Probing starts at `next`.
     pub(crate) fn reset(&mut self, next: LogIndex) {
         self.enter(ProgressState::Probe);
@@ -114,8 +119,7 @@ impl Progress {
         }
         self.next = next;
         self.sent_commit = LogIndex(0);
-        self.recent_active = false;
-        self.has_responded = false;
+        self.mark_inactive();
         self.loss_reports = 0;
     }
 
