@@ -49,7 +49,8 @@ type machine struct {
 	settings
 	*harness.Member
 	id         string
-	isWanted   bool // the operator has started the member, and not stopped it
+	isWanted   bool     // the operator has started the member, and not stopped it
+	missed     []string // the keys acknowledged since the member last answered a linearizable read
 	connection *grpc.ClientConn
 	cancel     func()          // tells the service not to start the member again
 	service    context.Context // ends when the service will not start the member again

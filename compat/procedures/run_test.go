@@ -125,6 +125,12 @@ func (r *run) doOn(m *machine, s step) error {
 		}
 	case "write":
 		return r.write(m)
+	case "choose":
+		// docs/guarantees.md assumes that the history of a forced member "may lack the latest writes".
+		if len(m.missed) > 0 {
+			r.t.Logf("%s: the survivor %s has missed %v", r.subject.name, m.Name, m.missed)
+		}
+		r.owed = slices.DeleteFunc(r.owed, func(key string) bool { return slices.Contains(m.missed, key) })
 	case "save":
 		if err := m.saveSnapshot(r.snapshot()); err != nil {
 			return err
@@ -229,6 +235,11 @@ func (r *run) write(m *machine) error {
 		return err
 	}
 	r.owed = append(r.owed, key)
+	for _, other := range r.machines {
+		if other != m {
+			other.missed = append(other.missed, key)
+		}
+	}
 	r.await(allMachines, 0)
 	err := m.put("filler")
 	r.await(allMachines, 0)
@@ -252,6 +263,9 @@ func (r *run) wait(machines string) error {
 func (r *run) await(machines string, limit time.Duration) string {
 	return r.each(machines, func(m *machine) error {
 		_, err := m.keys(limit)
+		if err == nil {
+			m.missed = nil
+		}
 		return err
 	})
 }

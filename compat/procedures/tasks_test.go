@@ -165,7 +165,7 @@ func (d *drawing) force() {
 	survivor := d.one(d.members)
 	others := without(d.members, survivor)
 	d.do("kill", pick(d, others, others, others, without(others, d.one(d.members))))
-	d.apply(survivor, d.halt(), "force on", "start", "wait")
+	d.apply(survivor, d.halt(), "choose", "force on", "start", "wait")
 	if d.chance(70) {
 		d.do("force", survivor, "off")
 		if d.chance(50) {
