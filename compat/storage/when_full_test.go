@@ -48,10 +48,11 @@ func TestFullFollowerCompacts(t *testing.T) {
 		}
 	}
 	expect.Eventually(t, "the prefix is logged", func() bool { return strings.Contains(follower.Log(), `history":"/app/busy/"`) })
-	// The last puts may have filled the database again. Nothing may compact while the members are compared.
-	harness.MustStop(t, follower)
-	follower.Flags = smallQuotaFlags
-	c.Start(follower)
+	// The last puts may have filled the database again, and their compaction would remove the revision that Agree reads.
+	expect.Eventually(t, "the database is no longer nearly full", func() bool {
+		expect.Succeeds(t)(client.Defragment(t.Context(), follower.Endpoint()))
+		return expect.ResultOf(follower.Status())(t).DbSizeInUse <= smallQuota/100*80
+	})
 	c.Agree(1)
 }
 
