@@ -22,7 +22,7 @@ var integrationPackages = []string{
 const ownNetwork = `ip link set lo up && ip link add near type veth peer name far && ip link set far up &&
 	ip address add 192.0.2.1/24 dev near && ip link set near up && ip route add default via 192.0.2.2 && exec "$@"`
 
-// testIntegration runs the tests unmodified. They take long, so only those that fail on Quorate run on etcd too.
+// testIntegration runs the tests unmodified. They take long, so only those that fail or skip on Quorate run on etcd too.
 func testIntegration(pattern string) error {
 	tools, err := harness.LoadTools()
 	if err != nil {
@@ -44,9 +44,8 @@ func testIntegration(pattern string) error {
 			return err
 		}
 		ours, etcd := integrate(folder, program, pattern, tools.Ours, "quorate"), results{}
-		failed := ours.topLevel("FAIL")
-		if len(failed) > 0 {
-			etcd = integrate(folder, program, "^("+strings.Join(failed, "|")+")$", tools.Etcd, "etcd")
+		if doubtful := ours.notPassed(); len(doubtful) > 0 {
+			etcd = integrate(folder, program, "^("+strings.Join(doubtful, "|")+")$", tools.Etcd, "etcd")
 		}
 		fmt.Printf("evidence: | %s | %s | %s |\n", name, ours.cells(), strings.Join(etcd.topLevel("FAIL"), ", "))
 		for _, difference := range differences(etcd, ours) {

@@ -72,7 +72,19 @@ func (r results) topLevel(verdict string) []string {
 	})
 }
 
-// differences lists the tests that pass only with etcd. An incomplete run counts too, because it could hide some.
+// notPassed lists the tests that have failed or skipped, or have such a subtest.
+func (r results) notPassed() []string {
+	names := map[string]bool{}
+	for name, verdict := range r.verdicts {
+		if top, _, _ := strings.Cut(name, "/"); verdict != "PASS" {
+			names[top] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}
+
+// differences lists the tests that pass only with etcd, or fail only with Quorate. An incomplete run counts too, because
+// it could hide some.
 func differences(etcd, ours results) (found []string) {
 	if etcd.err != nil {
 		found = append(found, fmt.Sprint("with etcd: ", etcd.err))
@@ -83,6 +95,11 @@ func differences(etcd, ours results) (found []string) {
 	for _, name := range slices.Sorted(maps.Keys(etcd.verdicts)) {
 		if etcd.verdicts[name] == "PASS" && ours.verdicts[name] != "PASS" {
 			found = append(found, fmt.Sprintf("%s passes with etcd; with Quorate: %s", name, cmp.Or(ours.verdicts[name], "not run")))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(ours.verdicts)) {
+		if theirs := etcd.verdicts[name]; ours.verdicts[name] == "FAIL" && theirs != "FAIL" && theirs != "PASS" {
+			found = append(found, fmt.Sprintf("%s fails with Quorate; with etcd: %s", name, cmp.Or(theirs, "not run")))
 		}
 	}
 	return found
