@@ -32,6 +32,7 @@ type Cluster struct {
 	Members []*Member     // the current members, in the order in which they joined
 	Net     *Network      // the simulated network between the peers, or nil
 	Flags   []string      // passed to every member
+	Bin     string        // if set, the binary of members that join
 	Env     []string      // the environment of members that join
 	Learns  time.Duration // the timeout for a learner to find its leader; at least StartTimeout
 
@@ -300,7 +301,7 @@ func (c *Cluster) Join(kind Kind, learner bool) *Member {
 func (c *Cluster) JoinThrough(asked []*Member, kind Kind, learner bool) *Member {
 	c.t.Helper()
 	m := c.prepare(kind)
-	m.Existing, m.Env = true, c.Env
+	m.Existing, m.Bin, m.Env = true, c.Bin, c.Env
 	add := func(ctx context.Context, client *clientv3.Client) error {
 		var err error
 		if learner {

@@ -121,14 +121,7 @@ func (d *database) measureCatchUp(t *testing.T, limitMiB float64) {
 	// Without further writes, a new etcd member never becomes ready after its snapshot.
 	puts := latenciesDuring(t, d.client, clientv3.OpPut("probe", ""), func() {
 		learner = d.cluster.Join(d.Kind, true)
-		for ; ; time.Sleep(100 * time.Millisecond) {
-			if status, err := learner.Status(); err == nil && status.Header.Revision >= revision {
-				break
-			}
-			if !learner.Running() || time.Since(begun) > hangTimeout {
-				t.Fatal("the new member did not catch up")
-			}
-		}
+		awaitRevision(t, learner, func() int64 { return revision })
 	})
 	d.report(t, "new member, s", time.Since(begun).Seconds())
 	d.report(t, "slowest put meanwhile, ms", slices.Max(puts))
@@ -144,6 +137,19 @@ func (d *database) measureCatchUp(t *testing.T, limitMiB float64) {
 	d.cluster.Remove(learner)
 	learner.Kill()
 	expect.Succeeds(t)(nil, os.RemoveAll(learner.Dir))
+}
+
+// awaitRevision waits until a new member has reached a revision, which may grow meanwhile.
+func awaitRevision(t *testing.T, m *harness.Member, revision func() int64) {
+	for begun := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		wanted := revision()
+		if status, err := m.Status(); err == nil && status.Header.Revision >= wanted {
+			return
+		}
+		if !m.Running() || time.Since(begun) > hangTimeout {
+			t.Fatalf("the new member did not catch up:\n%s", m.LogTail(20))
+		}
+	}
 }
 
 // measureColdPuts reports the median of several rounds, because one round takes less than a second.

@@ -4,6 +4,7 @@ package performance
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -105,7 +106,7 @@ func largePodsInACluster(t *testing.T, s server) []figure {
 	// The three members share one disk, so each gets a third of the rate of a single one.
 	l := podLoad{harness.Scaled(t, "database mb", 200, 8_500) * 1_000_000, 500}
 	c := launch(t, s, 3, 1, false, largeFlags(s)...)
-	c.all.Env, c.all.Learns = []string{"ETCD_VERIFY="}, hangTimeout
+	c.all.Bin, c.all.Env, c.all.Learns = s.binary, []string{"ETCD_VERIFY="}, hangTimeout
 	c.all.MoveLeader(c.members[0])
 	leaving := c.members[2]
 	c.members = c.members[:2]
@@ -150,15 +151,12 @@ func largePodsInACluster(t *testing.T, s server) []figure {
 // replace adds a learner, and promotes it once it has caught up.
 func (c *cluster) replace(s server) {
 	learner := c.all.Join(s.kind, true)
-	for begun := time.Now(); ; time.Sleep(100 * time.Millisecond) {
-		leader, leaderErr := c.members[0].Status()
-		if own, err := learner.Status(); err == nil && leaderErr == nil && own.Header.Revision >= leader.Header.Revision {
-			break
+	awaitRevision(c.t, learner, func() int64 {
+		if leader, err := c.members[0].Status(); err == nil {
+			return leader.Header.Revision
 		}
-		if !learner.Running() || time.Since(begun) > hangTimeout {
-			c.t.Fatalf("the new member did not catch up:\n%s", learner.LogTail(20))
-		}
-	}
+		return math.MaxInt64
+	})
 	c.all.Promote(learner)
 }
 

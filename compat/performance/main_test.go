@@ -103,7 +103,7 @@ func table(rows []string, servers []server, values map[[2]string][]float64) stri
 
 // ratio compares within each round, because the machine's speed varies between rounds.
 func ratio(own, base []float64) string {
-	if len(base) != len(own) {
+	if len(base) != len(own) || slices.Contains(base, 0) {
 		return ""
 	}
 	ratios := make([]float64, len(own))
