@@ -107,6 +107,8 @@ pub struct Raft {
     pub(crate) lost: Option<Lost>,
     /// Consecutive heartbeats whose commit index was past the end of this member's log.
     pub(crate) heartbeats_past_log_end: u32,
+    /// Whether this member has left a term because a follower's log was ahead of its own.
+    pub(crate) has_left_reused_term: bool,
     /// The hard and soft state as of the last `Ready`, to detect changes.
     pub(crate) prev_hard_state: HardState,
     pub(crate) prev_soft_state: SoftState,
@@ -161,6 +163,7 @@ impl Raft {
             log_lines: Vec::new(),
             lost: None,
             heartbeats_past_log_end: 0,
+            has_left_reused_term: false,
             prev_hard_state: hard,
             prev_soft_state: SoftState { leader: MemberId::NONE, role },
         };

@@ -155,6 +155,27 @@ impl Raft {
         }
     }
 
+    /// Handles the acknowledgement of an entry that this leader never had. A quorum has then gone
+    /// back to older copies, and may be using this term for the second time. Once the log had grown
+    /// past that entry, the two logs would seem to match. In the next term they cannot.
+    pub(crate) fn leave_reused_term(&mut self, from: MemberId, acknowledged: LogIndex) {
+        // The follower gives the same answer in every term, and gets no entry of a later one.
+        if std::mem::replace(&mut self.has_left_reused_term, true) {
+            return;
+        }
+        let last = self.log.last().index;
+        self.warn(format_args!(
+            "has a log that ends at {last}, but {from} has committed {acknowledged}: a quorum has \
+             lost entries, or runs on older copies. Keep the directory of {from}, which has those \
+             writes; remove that member, and add it again with a new directory"
+        ));
+        self.become_follower(self.term, MemberId::NONE);
+        // An ordinary election could be won by that follower, whose log is longer.
+        if self.can_campaign() {
+            self.run_for_leader(MessageType::MsgVote, true);
+        }
+    }
+
     /// Whether a rejection shows that the sender's log ends before an index that it has
     /// acknowledged. Reports a loss when that keeps happening.
     pub(crate) fn detect_lost_entries(&mut self, from: MemberId, last: LogIndex) -> bool {

@@ -190,11 +190,14 @@ impl Raft {
             self.step_rejection(message, from);
             return;
         }
+        if index > last {
+            self.leave_reused_term(from, index);
+            return;
+        }
         // An empty probe can be acknowledged with the index that has already matched. That must end
         // the probing, or entries that are too large for a probe would never be sent.
         let was_probed = progress.state == ProgressState::Probe && progress.matched == index;
-        // Ignore stale acknowledgements, and those of entries that this leader never sent.
-        if index > last || !(progress.acknowledged(index) || was_probed) {
+        if !(progress.acknowledged(index) || was_probed) {
             return;
         }
         match progress.state {

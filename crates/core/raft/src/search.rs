@@ -43,6 +43,7 @@ impl Hash for Raft {
             log_lines: _,
             lost,
             heartbeats_past_log_end,
+            has_left_reused_term,
             prev_hard_state,
             prev_soft_state,
         } = self;
@@ -51,7 +52,7 @@ impl Hash for Raft {
         (election_elapsed, heartbeat_elapsed, election_timeout, leaderless_elapsed).hash(hasher);
         (check_elapsed, is_quorum_in_doubt, campaign_delay, suspicion, archive).hash(hasher);
         (append_due, heartbeat_due, lost, heartbeats_past_log_end).hash(hasher);
-        (prev_hard_state, prev_soft_state).hash(hasher);
+        (has_left_reused_term, prev_hard_state, prev_soft_state).hash(hasher);
         for messages in [outbox, after_append] {
             messages.len().hash(hasher);
             messages.iter().for_each(|message| message.encode_to_vec().hash(hasher));
