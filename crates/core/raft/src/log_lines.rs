@@ -1,5 +1,5 @@
-//! Log messages of the raft core, and detection of members that lost acknowledged entries. Messages
-//! about elections use etcd's wording, because operators search their logs for it.
+//! Log messages of the raft core, and what a member does when it or another has lost acknowledged
+//! entries. Messages about elections use etcd's wording, because operators search for it.
 //!
 //! *Invariants.* The buffer is bounded: when it is full, new lines are dropped.
 //!
@@ -155,19 +155,19 @@ impl Raft {
         }
     }
 
-    /// Handles the acknowledgement of an entry that this leader never had. A quorum has then gone
-    /// back to older copies, and may be using this term for the second time. Once the log had grown
+    /// Handles the acknowledgement of an entry that this leader never had. A quorum may have gone
+    /// back to older copies, and then uses this term for the second time. Once the log had grown
     /// past that entry, the two logs would seem to match. In the next term they cannot.
     pub(crate) fn leave_reused_term(&mut self, from: MemberId, acknowledged: LogIndex) {
-        // The follower gives the same answer in every term, and gets no entry of a later one.
+        // Once is enough, although the follower gives the same answer in the next term.
         if std::mem::replace(&mut self.has_left_reused_term, true) {
             return;
         }
         let last = self.log.last().index;
         self.warn(format_args!(
-            "has a log that ends at {last}, but {from} has committed {acknowledged}: a quorum has \
-             lost entries, or runs on older copies. Keep the directory of {from}, which has those \
-             writes; remove that member, and add it again with a new directory"
+            "has a log that ends at {last}, but {from} has committed {acknowledged}: a quorum may \
+             run on older copies of its directories. If {from} serves no clients, stop it and keep \
+             its directory, which has later writes; then replace that member"
         ));
         self.become_follower(self.term, MemberId::NONE);
         // An ordinary election could be won by that follower, whose log is longer.
