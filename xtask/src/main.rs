@@ -43,7 +43,9 @@ const USAGE: &str = "usage: cargo xtask TASK
   upstream VERSION     list the differences from an etcd release; needs Go and a release build
   prove [NAME [SEED]]  run a full-size check and record it in docs/internals/evidence.md
     --small for a trial  --percent N for a part of the full size
-    --built to use the binary in target/dist/ or target/release/ as it is";
+    --built to use the binary in target/dist/ or target/release/ as it is
+    --dist to test the binary of `cargo xtask dist` in every check
+  qualify [--since COMMIT] [NAME ...]  run the checks that a release needs, or continue them";
 
 /// The root of the workspace.
 fn root() -> PathBuf {
@@ -102,6 +104,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["fuzz", seconds, targets @ ..] => fuzz::run(&root(), seconds, targets),
         ["upstream", version] => upstream::run(&root(), version),
         ["prove", words @ ..] => prove::run(&root(), words),
+        ["qualify", words @ ..] => prove::qualify::run(&root(), words),
         _ => bail!("{USAGE}"),
     }
 }

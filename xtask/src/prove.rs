@@ -14,10 +14,11 @@ use crate::job::{Counts, Job};
 
 mod options;
 mod proofs;
+pub(crate) mod qualify;
 mod table;
 
 use options::Options;
-use proofs::{Line, PROOFS};
+use proofs::{DIST, Line, PROOFS};
 pub(crate) use table::PAGE;
 
 /// The folder with the output of every command.
@@ -25,6 +26,9 @@ const LOGS: &str = "target/proofs";
 
 /// The folder into which `compat/cmd/kubernetes` builds Kubernetes' servers.
 const KUBERNETES: &str = "compat/bin/kubernetes/bin";
+
+/// The variables in which the tests, the scripts and envtest expect the binary.
+const BINARY_VARIABLES: [&str; 3] = ["QUORATE_BIN", "QUORATE", "TEST_ASSET_ETCD"];
 
 /// Runs the proof that the words name; without a name, lists the proofs.
 pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
@@ -65,7 +69,11 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
 fn run_commands(root: &Path, commands: &[Line], options: &Options, logs: &Path) -> Result<Counts> {
     std::fs::create_dir_all(logs)?;
     let mut counts = Counts::default();
-    let lines = commands.iter().filter(|line| !(options.is_built && line.builds_the_binary()));
+    let dist = (options.is_dist && commands.iter().any(Line::builds_release)).then_some(&DIST);
+    let lines = dist
+        .into_iter()
+        .chain(commands)
+        .filter(|line| !(options.is_built && line.builds_the_binary()));
     for (number, line) in (1..).zip(lines) {
         let job = job(root, line, options)?.logged(&logs.join(format!("{number}.log")));
         let folder = root.join(line.folder);
@@ -94,6 +102,12 @@ fn job(root: &Path, line: &Line, options: &Options) -> Result<Job> {
     for (variable, value) in line.environment {
         job = job.env(variable, &options.setting(value));
     }
+    if options.is_dist {
+        let binary = root.join("target/dist/quorate");
+        for variable in BINARY_VARIABLES {
+            job = job.env(variable, &binary.to_string_lossy());
+        }
+    }
     if line.needs_kubernetes {
         let path = format!("{}:{}", root.join(KUBERNETES).display(), std::env::var("PATH")?);
         job = job.env("PATH", &path);
@@ -118,11 +132,19 @@ fn sizes(commands: &[Line], options: &Options) -> Vec<String> {
     sizes
 }
 
+fn git(root: &Path, words: &[&str]) -> Result<String> {
+    Job::new("git", words).output(root).context("run this in a clone with the whole history")
+}
+
+/// Whether any tracked file other than the evidence differs from the last commit.
+fn has_changes(root: &Path) -> Result<bool> {
+    let status = ["status", "--porcelain", "--untracked-files=no", &format!(":!{PAGE}")];
+    Ok(!git(root, &status)?.is_empty())
+}
+
 fn commit(root: &Path) -> Result<String> {
-    let git = |words: &[&str]| Job::new("git", words).output(root).context("run this in a clone");
-    let changes = git(&["status", "--porcelain", "--untracked-files=no", &format!(":!{PAGE}")])?;
-    let note = if changes.is_empty() { "" } else { " with changes" };
-    Ok(format!("`{}`{note}", git(&["rev-parse", "--short=8", "HEAD"])?.trim()))
+    let note = if has_changes(root)? { " with changes" } else { "" };
+    Ok(format!("`{}`{note}", git(root, &["rev-parse", "--short=8", "HEAD"])?.trim()))
 }
 
 #[cfg(test)]

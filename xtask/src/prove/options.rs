@@ -9,7 +9,8 @@
 
 use anyhow::{Context, Result};
 
-const USAGE: &str = "usage: cargo xtask prove [NAME [SEED] [--small | --percent N] [--built]]";
+const USAGE: &str =
+    "usage: cargo xtask prove [NAME [SEED] [--small | --percent N] [--built] [--dist]]";
 const SEED_RANGE: &str = "SEED+";
 
 /// The command line after the name of the proof.
@@ -19,15 +20,18 @@ pub(super) struct Options {
     percent: u32,
     /// Whether the binary under test exists already.
     pub(super) is_built: bool,
+    /// Whether the published binary is tested, also where the proof would take that of `release`.
+    pub(super) is_dist: bool,
 }
 
 impl Options {
     pub(super) fn parse(words: &[&str]) -> Result<Options> {
-        let mut options = Options { seed: 1, percent: 100, is_built: false };
+        let mut options = Options { seed: 1, percent: 100, is_built: false, is_dist: false };
         let mut words = words.iter();
         while let Some(&word) = words.next() {
             match word {
                 "--built" => options.is_built = true,
+                "--dist" => options.is_dist = true,
                 "--small" => options.percent = 0,
                 "--percent" => {
                     options.percent = words.next().and_then(|it| it.parse().ok()).context(USAGE)?;

@@ -38,6 +38,11 @@ impl Line {
         self.words.iter().any(|word| word.starts_with("-tags="))
     }
 
+    /// Whether the command builds the binary of the profile `release`.
+    pub(super) fn builds_release(&self) -> bool {
+        self.words == BUILD.words
+    }
+
     /// Whether the command builds the binary under test.
     pub(super) fn builds_the_binary(&self) -> bool {
         [BUILD.words, PACKAGE.words, DIST.words].contains(&self.words)
@@ -68,7 +73,7 @@ const SIMULATOR: Line = line(".", &[], crate::ci::BUILD_SIMULATOR);
 const PACKAGE: Line = line(".", &[], &["cargo", "xtask", "release", "--relink", "--fast"]);
 
 /// Builds the published binary, on which performance is measured.
-const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
+pub(super) const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
 
 /// Builds kube-apiserver and kube-controller-manager from the newest Go module of Kubernetes.
 const KUBERNETES: Line = line("compat", &[], &["go", "run", "./cmd/kubernetes", "build"]);
@@ -141,6 +146,25 @@ macro_rules! as_root {
 }
 
 pub(super) const PROOFS: &[Proof] = &[
+    Proof {
+        name: "guarantees",
+        claim: "The tests on real processes that docs/internals/checks.md names for a guarantee \
+                pass with all combinations of products. Other proofs run the long ones.",
+        commands: &[
+            BUILD,
+            compat!(
+                "^(TestAcknowledgedRemovalHoldsOnAnyQuorum|TestRecoverySlips|\
+                 TestBackupRestoresClusterAfterLossOfAllDisks|TestConcurrentWatches|\
+                 TestBrokenLinkMovesLeadershipToTheThirdMember|TestForcedForksAreReported|\
+                 TestDeposedLeaderAnswersNoLeaseRequest|TestLockIsHeldForTheConfirmedTTL|\
+                 TestFounderThatLostItsDiskVotesOnlyAfterCatchingUp|TestJWTEndsWithItsPassword|\
+                 TestMembersOfDifferentOriginsRefuseEachOther|TestPipelineChecksEveryEntryPoint|\
+                 TestRestartMixedClusterAppliesNoWriteTwice|TestSecondFoundingNeverMerges|\
+                 TestSettingsChangeMemberByMember|TestTokenWithoutSecretIsRefused)$",
+                &[("COMPAT_SEED", "SEED")]
+            ),
+        ],
+    },
     Proof {
         name: "compat",
         claim: "The comparisons that are too slow for CI pass: those with etcd 3.4, 3.5 and 3.8 \

@@ -1,13 +1,32 @@
-//! The table with the latest run of each proof.
+//! The latest run of each proof: one table for the qualification, and one for the other proofs.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-/// The page that contains the table.
+use super::qualify;
+
+/// The page that contains the tables.
 pub(crate) const PAGE: &str = "docs/internals/evidence.md";
 
 const HEADING: &str = "| `cargo xtask prove …` | size | result | commit |\n|---|---|---|---|\n";
+const FAILED: &str = "**failed**";
+
+/// What the page says about a run.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Recorded<'a> {
+    pub(super) commit: &'a str,
+    pub(super) has_passed: bool,
+}
+
+impl<'a> Recorded<'a> {
+    /// Finds the run of exactly this command. One with uncommitted changes does not count.
+    pub(super) fn find(page: &'a str, command: &str) -> Option<Self> {
+        let row = page.lines().find(|row| row.starts_with(&format!("| `{command}` |")))?;
+        let (_, commit) = row.strip_suffix("` |")?.rsplit_once('`')?;
+        Some(Self { commit, has_passed: !row.contains(FAILED) })
+    }
+}
 
 /// One run of a proof.
 pub(super) struct Row<'a> {
@@ -28,9 +47,9 @@ impl Row<'_> {
     }
 
     fn insert_into(&self, page: &str) -> Result<String> {
-        let (before, rest) = page
-            .split_once(HEADING)
-            .with_context(|| format!("{PAGE} has no table; restore its heading: {HEADING:?}"))?;
+        let (at, _) = (page.match_indices(HEADING).nth(usize::from(!qualify::includes(self.name))))
+            .with_context(|| format!("{PAGE} needs two tables with the heading {HEADING:?}"))?;
+        let (before, rest) = page.split_at(at + HEADING.len());
         let new = self.line();
         let mut rows: Vec<&str> =
             rest.split_inclusive('\n').take_while(|line| line.starts_with('|')).collect();
@@ -40,14 +59,14 @@ impl Row<'_> {
         });
         rows.push(&new);
         rows.sort_unstable();
-        Ok([before, HEADING, &rows.concat(), after].concat())
+        Ok([before, &rows.concat(), after].concat())
     }
 
     fn line(&self) -> String {
         let command = [&[self.name], self.flags].concat().join(" ");
         let sizes = if self.sizes.is_empty() { "fixed".to_owned() } else { self.sizes.join(", ") };
         let result = match &self.passed_tests {
-            Err(cause) => format!("**failed**: {}", cause.replace(['|', '\n'], " ")),
+            Err(cause) => format!("{FAILED}: {}", cause.replace(['|', '\n'], " ")),
             Ok(0 | 1) => "passed".to_owned(),
             Ok(tests) => format!("{tests} tests passed"),
         };
@@ -61,7 +80,9 @@ mod tests {
 
     #[test]
     fn a_failed_run_replaces_only_the_row_of_its_proof() {
-        let page = |row| format!("Before.\n\n{HEADING}{row}\n| `fuzz-sockets` | x |\n\nAfter.\n");
+        let page = |row| {
+            format!("{HEADING}\nBefore.\n\n{HEADING}{row}\n| `fuzz-sockets` | x |\n\nAfter.\n")
+        };
         let row = Row {
             name: "fuzz",
             flags: &["7"],
@@ -75,5 +96,21 @@ mod tests {
         );
         assert!(row.insert_into("No table.").is_err());
         assert!(row.insert_into(include_str!("../../../docs/internals/evidence.md")).is_ok());
+    }
+
+    #[test]
+    fn a_run_of_the_qualification_is_read_back_from_the_first_table() {
+        let write = |passed_tests, commit: &str| {
+            let commit = commit.to_owned();
+            let row = Row { name: "soak", flags: &["--dist"], sizes: vec![], passed_tests, commit };
+            row.insert_into(&format!("{HEADING}\n{HEADING}")).unwrap()
+        };
+        let (passed, failed) = (write(Ok(2), "`ab`"), write(Err("`a`".to_owned()), "`ab`"));
+        assert!(passed.ends_with(HEADING));
+        let recorded = |has_passed| Some(Recorded { commit: "ab", has_passed });
+        assert_eq!(Recorded::find(&passed, "soak --dist"), recorded(true));
+        assert_eq!(Recorded::find(&failed, "soak --dist"), recorded(false));
+        assert_eq!(Recorded::find(&passed, "soak"), None);
+        assert_eq!(Recorded::find(&write(Ok(2), "`ab` with changes"), "soak --dist"), None);
     }
 }
