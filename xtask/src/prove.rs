@@ -19,7 +19,7 @@ mod table;
 
 use options::Options;
 use proofs::{DIST, Line, PROOFS};
-pub(crate) use table::PAGE;
+use table::PAGE;
 
 /// The folder with the output of every command.
 const LOGS: &str = "target/proofs";
@@ -137,7 +137,7 @@ fn git(root: &Path, words: &[&str]) -> Result<String> {
 }
 
 /// Whether any tracked file other than the evidence differs from the last commit.
-fn has_changes(root: &Path) -> Result<bool> {
+pub(crate) fn has_changes(root: &Path) -> Result<bool> {
     let status = ["status", "--porcelain", "--untracked-files=no", &format!(":!{PAGE}")];
     Ok(!git(root, &status)?.is_empty())
 }

@@ -38,7 +38,7 @@ use self::arch::Arch;
 use self::options::{Options, Source};
 use self::stage::Staged;
 use crate::job::Job;
-use crate::prove::PAGE;
+use crate::prove::has_changes;
 
 /// The default output directory.
 pub(crate) const ARTIFACTS: &str = "target/release-artifacts";
@@ -56,9 +56,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let epoch = epoch(root)?;
     let out = prepare_output(root, options.out.as_deref())?;
     if options.twice && matches!(options.source, Source::Build { .. }) {
-        let status = ["status", "--porcelain", "--untracked-files=no", &format!(":!{PAGE}")];
-        let changes = tool::output(Command::new("git").args(status).current_dir(root))?;
-        ensure!(changes.is_empty(), "--twice builds a clone of HEAD; commit your changes first");
+        ensure!(!has_changes(root)?, "--twice builds a clone of HEAD; commit your changes first");
     }
     let binaries = match &options.source {
         Source::Binaries(paths) => paths.clone(),
