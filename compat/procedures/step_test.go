@@ -52,7 +52,7 @@ var grammar = map[string][2]string{
 	"remove": {someMachines, oneMachine},
 	"write":  {oneMachine},        // puts a new key, which the cluster owes from then on if it was acknowledged
 	"forget": {"", `all|unsaved`}, // gives up all keys, or those since the last snapshot or backup
-	"choose": {oneMachine},        // as the survivor, which gives up the keys written since it last served
+	"choose": {oneMachine},        // names the survivor, and gives up the keys written since it last served
 
 	"wait":  {someMachines}, // until they serve or have exited, or the operator's patience ends
 	"pause": {"", `\d+s`},

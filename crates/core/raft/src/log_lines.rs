@@ -184,7 +184,7 @@ impl Raft {
             return false;
         }
         if progress.loss_reports >= INACTIVE_REJECTIONS {
-            // Its answers would keep a leader that can commit nothing, until the follower exits.
+            // Otherwise a leader that needs this follower would stay, and commit nothing.
             progress.mark_inactive();
         }
         if !std::mem::take(&mut progress.has_answered_heartbeat) {
