@@ -13,6 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+/// How long after the end of a load its overdue requests are still sent.
+const OVERTIME_MAX: Duration = Duration::from_secs(10);
+
 /// Hands out turns to all clients of a load.
 #[derive(Debug)]
 pub(crate) struct Pace {
@@ -29,7 +32,7 @@ pub(crate) struct Limits {
     pub(crate) total: Option<u64>,
     /// The requests per second, or 0 for a closed loop.
     pub(crate) rate: u64,
-    /// The duration of the load. No request starts after it.
+    /// The duration of the load. No request is due after it.
     pub(crate) length: Option<Duration>,
     /// Setting this flag stops new requests.
     pub(crate) stop: Arc<AtomicBool>,
@@ -71,7 +74,10 @@ impl Pace {
             let seconds = Duration::from_secs(number / rate);
             self.began + seconds + Duration::from_secs(number % rate) / rate.min(1 << 30) as u32
         });
-        let is_late = |length| due.unwrap_or_else(Instant::now) >= self.began + length;
+        let is_late = |length| {
+            let (now, end) = (Instant::now(), self.began + length);
+            due.unwrap_or(now) >= end || now >= end + OVERTIME_MAX
+        };
         (!length.is_some_and(is_late)).then_some(Turn { number, due })
     }
 }
@@ -94,6 +100,16 @@ mod tests {
         let length = Some(Duration::from_millis(20));
         let pace = Pace::new(Limits { rate: 100, length, ..Limits::default() });
         assert_eq!(std::iter::from_fn(|| pace.claim()).count(), 2);
+    }
+
+    #[test]
+    fn a_load_ends_also_if_the_server_has_fallen_behind() {
+        let length = Duration::from_secs(1);
+        let mut pace = Pace::new(Limits { rate: 100, length: Some(length), ..Limits::default() });
+        pace.began -= length;
+        assert!(pace.claim().is_some());
+        pace.began -= OVERTIME_MAX;
+        assert_eq!(pace.claim(), None);
     }
 
     #[test]

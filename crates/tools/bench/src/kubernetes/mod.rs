@@ -199,7 +199,8 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     let compactions = (!period.is_zero()).then_some(compactions);
     let sections = sections(&measured, watched, has_events, compactions);
 
-    let deleted = delete_all(&client).await.and(events::revoke(&client, &leases).await);
+    // The events go first, lease by lease: one deletion of millions of keys would time out.
+    let deleted = events::revoke(&client, &leases).await.and(delete_all(&client).await);
     if values.bool("json") { show(call, &sections) } else { print(table(&sections).as_bytes()) }?;
     ended.and(deleted.map_err(rpc_failure))
 }
