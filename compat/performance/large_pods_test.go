@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// A pod has 10 to 70 KB. Four of its five changes store it.
-	podBytesMean     = 20_000
+	// A pod has 10 to 70 KB, 20 KB on average, and takes more in whole pages. Four of its five changes store it.
+	podBytesMean     = 23_000
 	changeBytesMean  = podBytesMean * 4 / 5
 	largePodsPerNode = 150
 	podsPrefix       = "/quorate-bench/kubernetes/pods/"
@@ -31,7 +31,7 @@ const (
 
 // A podLoad is a real cluster's load, under which the database is half live pods and half history.
 type podLoad struct {
-	bytes int // of the database just before a compaction
+	bytes int // of the database just before a compaction, without the events
 	rate  int // changes of pods a second
 }
 

@@ -58,7 +58,8 @@ func compareRounds(t *testing.T, rounds int, loads []load) {
 	for _, load := range loads {
 		for round := range rounds {
 			for turn := range servers {
-				s := servers[(round+turn)%len(servers)]
+				// Quorate begins, so that a long run shows its failures early.
+				s := servers[(round+turn+len(servers)-1)%len(servers)]
 				passed := t.Run(load.name+"/"+s.name, func(t *testing.T) {
 					for _, f := range load.run(t, s) {
 						if !slices.Contains(rows, f.row) {
