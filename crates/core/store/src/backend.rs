@@ -32,9 +32,15 @@ use crate::tombstones::Tombstones;
 /// The space that a row takes in a database page besides its key and value.
 const ELEMENT_BYTES: usize = 16;
 
-/// This many removals cost a commit about as much as one other change, because removed rows are
-/// adjacent and entire pages are dropped at once.
+/// This many removals of small rows cost a commit about as much as one other change, because
+/// removed rows are adjacent and entire pages are dropped at once.
 const REMOVALS_PER_CHANGE: usize = 8;
+
+/// The number of small rows that are as much work to write, hash or remove as a row of this size.
+/// A commit reads the rows that it removes, so their number alone would not bound its duration.
+pub(crate) const fn effort_of(row_bytes: usize) -> usize {
+    1 + row_bytes / 1024
+}
 
 /// The most rows that a scan copies out of a memtable while holding its lock.
 const COPY_MAX: usize = 256;
@@ -81,7 +87,9 @@ pub(crate) struct Memtable {
     /// The revision of the first row, or `i64::MAX` while there is no row.
     first: AtomicI64,
     changes: AtomicUsize,
-    removals: AtomicUsize,
+    /// The [effort](effort_of) of the changes, and that of the removals.
+    written_effort: AtomicUsize,
+    removed_effort: AtomicUsize,
     bytes: AtomicUsize,
     /// The approximate database space that the new rows will take. Removals are not subtracted.
     row_bytes: AtomicU64,
@@ -100,7 +108,8 @@ impl Default for Memtable {
             journal_len: AtomicUsize::new(0),
             first: AtomicI64::new(i64::MAX),
             changes: AtomicUsize::new(0),
-            removals: AtomicUsize::new(0),
+            written_effort: AtomicUsize::new(0),
+            removed_effort: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             row_bytes: AtomicU64::new(0),
             exempt_bytes: Mutex::default(),
@@ -125,9 +134,9 @@ impl Memtable {
     }
 
     /// Schedules a row of bucket `key` for removal by the next commit, whichever layer holds it.
-    pub(crate) fn remove(&self, at: RevKey, tombstone: bool) {
+    pub(crate) fn remove(&self, at: RevKey, tombstone: bool, effort: usize) {
         self.bytes.fetch_add(size_of::<(RevKey, bool)>(), Ordering::Relaxed);
-        self.removals.fetch_add(1, Ordering::Relaxed);
+        self.removed_effort.fetch_add(effort, Ordering::Relaxed);
         self.removed.lock().push((at, tombstone));
     }
 
@@ -164,10 +173,14 @@ impl Memtable {
     }
 
     pub(crate) fn removals(&self) -> usize {
-        self.removals.load(Ordering::Relaxed)
+        self.removed.lock().len()
     }
 
-    /// The arguments of all calls of [`Self::remove`], in order.
+    pub(crate) fn written_effort(&self) -> usize {
+        self.written_effort.load(Ordering::Relaxed)
+    }
+
+    /// The rows of all calls of [`Self::remove`], in order.
     pub(crate) fn removed_rows(&self) -> Vec<(RevKey, bool)> {
         self.removed.lock().clone()
     }
@@ -195,13 +208,15 @@ impl Memtable {
         }
     }
 
-    /// The number of changes, with removals weighted by how little they cost a commit.
+    /// The number of changes, with removals weighted by what they cost a commit.
     pub(crate) fn len(&self) -> usize {
-        self.changes.load(Ordering::Relaxed) + self.removals().div_ceil(REMOVALS_PER_CHANGE)
+        let removed = self.removed_effort.load(Ordering::Relaxed);
+        self.changes.load(Ordering::Relaxed) + removed.div_ceil(REMOVALS_PER_CHANGE)
     }
 
     fn count(&self, bytes: usize) {
         self.changes.fetch_add(1, Ordering::Relaxed);
+        self.written_effort.fetch_add(effort_of(bytes), Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 

@@ -363,6 +363,11 @@ impl Store {
         rows.max(usize::from(has_more))
     }
 
+    /// What has been written since the last freeze, in the unit of [`SliceWork::effort`].
+    pub fn written_effort(&self) -> usize {
+        self.tables.active.written_effort()
+    }
+
     /// The memory used by uncommitted changes.
     pub fn bytes_pending(&self) -> usize {
         self.tables.active.bytes() + self.tables.frozen.as_ref().map_or(0, |table| table.bytes())

@@ -327,7 +327,7 @@ impl ApplyWorker {
         let shared = self.store.handle();
         shared.hub().shorten_backlog(self.before_last_batch);
         self.before_last_batch = shared.revision();
-        let changes_before = self.store.changes_pending();
+        let written_before = self.store.written_effort();
         for (at, entry) in entries.iter().enumerate() {
             let decoded = match decoded.get(at) {
                 Some(decoded) => decoded,
@@ -360,7 +360,7 @@ impl ApplyWorker {
         self.note_swept();
         let pending = self.pending();
         if let Some(sweep) = &mut self.sweep {
-            sweep.count_written(pending.changes.saturating_sub(changes_before));
+            sweep.count_written(self.store.written_effort().saturating_sub(written_before));
         }
         Ok(ApplyReceipt::Entries { index, conf_changes, finished, force_snapshot, pending })
     }

@@ -5,6 +5,7 @@
 //! 1. The first slice is due as soon as a compaction begins.
 //! 2. A compaction scans [`ROWS_PER_WRITE`] rows for each row that is written meanwhile, so it ends
 //!    however fast clients write. It yields to them only while it is less than [`DEBT_MAX`] behind.
+//!    On both sides, a large row [counts as several](SliceWork::effort).
 //! 3. It also yields only while it is ahead of its schedule, which is one batch of rows for each
 //!    pause. etcd takes those pauses besides its work, so it never pauses less.
 //! 4. The node gets a receipt for the last slice, and periodically for earlier slices.

@@ -25,7 +25,7 @@ use super::row::Parts;
 use super::row_queue::RowQueue;
 use super::running::{Sum, change_hash};
 use super::view::Core;
-use crate::backend::{Tables, delete_bytes};
+use crate::backend::{Tables, delete_bytes, effort_of};
 use crate::error::Damage;
 
 /// The number of index chunks that one slice compacts.
@@ -40,10 +40,14 @@ pub(crate) const SLICE_ROWS_MAX: usize = 1000;
 /// A slice stops hashing after this many bytes. Each batch of entries may have to wait for one.
 const SLICE_BYTES_MAX: usize = 256 << 10;
 
+/// A slice stops removing after this effort, because the next commit reads all of its rows.
+const SLICE_EFFORT_MAX: usize = effort_of(8 << 20);
+
 /// The work of one slice, by which a compaction is paced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SliceWork {
-    /// The rows that were hashed or removed, or the like for work on the index. At least 1.
+    /// The rows that were hashed or removed, or the like for work on the index. A row counts once
+    /// more for each KiB of its size. At least 1.
     pub effort: usize,
     /// The rows that are done with. etcd passes each row once, so a dropped row counts only when it
     /// is removed, and not when it is hashed.
@@ -142,7 +146,7 @@ impl Compaction {
                 self.phase = self.trim(core, key);
             }
             Phase::Hash { from, hasher, retained } => {
-                let (mut rows, mut bytes, mut passed) = (0, 0, 0);
+                let (mut rows, mut bytes, mut work) = (0, 0, SliceWork::default());
                 let mut scan = tables.scan(*from, self.at);
                 while rows < batch && bytes < SLICE_BYTES_MAX {
                     let Some(row) = scan.next().transpose()? else {
@@ -153,18 +157,23 @@ impl Compaction {
                     let is_retained = retained.holds(row.at);
                     hasher.row(&row, is_retained || retained.is_empty());
                     (*from, rows, bytes) = (row.at.next(), rows + 1, bytes + row.bytes.len());
-                    passed += usize::from(is_retained);
+                    work.effort += effort_of(row.bytes.len());
+                    work.passed += usize::from(is_retained);
                 }
-                self.work = SliceWork { effort: rows.max(1), passed };
+                self.work = SliceWork { effort: work.effort.max(1), ..work };
                 self.last = Swept::Hash;
             }
             Phase::Remove => {
-                let (removed, upto) = (self.rows_left().min(batch), RevKey::last_of(self.at));
-                for (at, tombstone) in std::iter::from_fn(|| self.dropped.pop(upto)).take(batch) {
-                    tables.active.remove(at, tombstone);
+                let (mut removed, mut total, upto) = (0, 0, RevKey::last_of(self.at));
+                while removed < batch
+                    && total < SLICE_EFFORT_MAX
+                    && let Some((at, tombstone, effort)) = self.dropped.pop(upto)
+                {
+                    tables.active.remove(at, tombstone, effort);
+                    (removed, total) = (removed + 1, total + effort);
                 }
                 self.last = Swept::Rows { removed: removed as u64 };
-                self.work = SliceWork { effort: removed.max(1), passed: removed };
+                self.work = SliceWork { effort: total.max(1), passed: removed };
                 return Ok(self.rows_left() == 0);
             }
         }
@@ -201,9 +210,10 @@ impl Compaction {
                 // The retained row stays however old it is. Without it, a key that has not changed
                 // since would lose its value.
                 if Some(at) != retained || is_lost {
-                    self.dropped.push(at, tombstone);
+                    let bytes = revisions.get(at.main).and_then(|found| found.row_bytes(key));
+                    self.dropped.push((at, tombstone, effort_of(bytes.unwrap_or(0))));
                 } else if let Some((_, retained)) = &mut self.hashing {
-                    retained.push(at, tombstone);
+                    retained.push((at, tombstone, 0));
                     self.has_keys |=
                         revisions.retained_by_hash(self.at).is_some_and(|it| !it.tombstone);
                 }

@@ -74,7 +74,7 @@ impl KeepSet {
     }
 
     pub(crate) fn holds(&mut self, at: RevKey) -> bool {
-        std::iter::from_fn(|| self.rows.pop(at)).any(|(retained, _)| retained == at)
+        std::iter::from_fn(|| self.rows.pop(at)).any(|(retained, ..)| retained == at)
     }
 }
 
@@ -161,7 +161,7 @@ impl View {
             if !keep.tombstone {
                 empty = false;
                 if keep.at.main <= compacted {
-                    rows.push(keep.at, false);
+                    rows.push((keep.at, false, 0));
                 }
             }
         })?;

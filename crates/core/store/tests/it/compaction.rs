@@ -132,7 +132,30 @@ fn each_row_is_passed_once_in_slices_that_a_huge_batch_limit_does_not_enlarge() 
     }
     assert!(slices.iter().all(|work| (1..=1_000).contains(&work.effort)), "{slices:?}");
     assert_eq!(slices.iter().map(|work| work.passed).sum::<usize>(), 5_010);
-    assert_eq!(slices.iter().filter(|work| work.effort == 4).count(), 2, "256 KiB end a slice");
+    let of_four_large_rows = slices.iter().filter(|work| work.effort == 4 * 65);
+    assert_eq!(of_four_large_rows.count(), 2, "256 KiB end a slice");
+}
+
+#[test]
+fn large_rows_weigh_as_much_when_they_are_removed_as_when_they_were_written() {
+    let mut member = Member::new(hashed_up_to(0));
+    member.flush();
+    for _ in 0..21 {
+        let (key, value) = ("large".into(), vec![0; 1 << 20].into());
+        let put = Some(pb::PutRequest { key, value, ..<_>::default() });
+        member.apply(Request { put, ..<_>::default() });
+    }
+    assert_eq!(member.store().written_effort(), 21 * 1_025);
+    compact(&mut member);
+    member.flush();
+    let slices = [(); 4].map(|()| {
+        member.store().compact_slice().unwrap();
+        member.store().last_slice().1
+    });
+    assert_eq!(slices.map(|work| work.passed), [0, 8, 8, 4], "8 MiB end a slice");
+    assert_eq!(slices[1].effort, 8 * 1_025);
+    // This number makes the compaction wait for a commit, which has to read all these rows.
+    assert!(member.store().changes_pending() > 20 * 128);
 }
 
 #[test]
