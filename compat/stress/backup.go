@@ -23,8 +23,12 @@ var (
 // overlap the faults.
 func (d *deployment) enableBackup(t testing.TB) {
 	d.store = harness.NewBucket(t).Proxy()
+	intervals := []string{"--backup-base-interval=15s", "--backup-verify-interval=10s"}
+	if d.settings.bulk {
+		intervals = []string{"--backup-base-interval=5m", "--backup-verify-interval=10m", "--backup-retention=20m"}
+	}
 	for _, m := range d.Members {
-		m.Flags = append(m.Flags, "--backup-to="+d.store.URL(), "--backup-base-interval=15s", "--backup-verify-interval=10s")
+		m.Flags = append(append(m.Flags, "--backup-to="+d.store.URL()), intervals...)
 	}
 }
 

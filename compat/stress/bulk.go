@@ -17,6 +17,7 @@ const (
 	bulkKeys        = 200_000
 	bulkHotKeys     = 10_000 // the keys that are overwritten
 	bulkValueBytes  = 1024
+	bulkLargeEvery  = 400 // of the hot keys, whose values then have 10 to 640 KiB
 	bulkBatchKeys   = 100
 	bulkStoredBytes = 280 << 20 // in the database, without history
 	bulkQuotaBytes  = 400 << 20
@@ -29,7 +30,13 @@ const (
 
 func bulkKey(i int) string { return fmt.Sprintf("bulk/%08d", i) }
 
-func bulkValue(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), bulkValueBytes/8) }
+func bulkValue(i int) string {
+	size := bulkValueBytes
+	if i < bulkHotKeys && i%bulkLargeEvery == 0 {
+		size = 10 << 10 << (i / bulkLargeEvery % 7)
+	}
+	return strings.Repeat(fmt.Sprintf("%08d", i), size/8)
+}
 
 func (r *run) createBulk(t testing.TB) {
 	for first := 0; first < bulkKeys; first += bulkBatchKeys {

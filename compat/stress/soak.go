@@ -108,7 +108,8 @@ func (g gauge) levelsOff(s series, duration time.Duration) (middle, last float64
 // Soak plays drawn episodes on one Quorate cluster, with all settings on, for the given duration. It
 // writes a plot of each gauge into a directory.
 func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
-	all := settings{tokens: "simple", tls: true, memoryLimit: true, proxy: true, shortLog: true, guards: true, bulk: true}
+	all := settings{tokens: "simple", tls: true, memoryLimit: true, proxy: true, shortLog: true, guards: true, bulk: true,
+		backup: true}
 	// With fewer retained segments the log reaches its final size early.
 	r := startRun(t, deploy(t, harness.Ours, all, "--max-wals=2", "--max-snapshots=2"))
 	r.neverRestarted = r.Members[0]
@@ -125,7 +126,7 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 		}
 	})
 	for random := rand.New(rand.NewSource(seed)); ctx.Err() == nil && !r.isBroken(); {
-		e := drawEpisode(random, defaultSize, nil)
+		e := append(drawEpisode(random, defaultSize, nil), drawCondition(random, pick(random, storeFaults), true))
 		r.play(e)
 		t.Logf("episode %d, until %s: %s", len(r.tallies), r.now().Round(time.Second), e)
 	}
