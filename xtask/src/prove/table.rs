@@ -64,7 +64,9 @@ impl Row<'_> {
 
     fn line(&self) -> String {
         let command = [&[self.name], self.flags].concat().join(" ");
-        let sizes = if self.sizes.is_empty() { "fixed".to_owned() } else { self.sizes.join(", ") };
+        // A failed run has lost the sizes that its Go tests have reported.
+        let none = if self.passed_tests.is_ok() { "fixed" } else { "unknown" };
+        let sizes = if self.sizes.is_empty() { none.to_owned() } else { self.sizes.join(", ") };
         let result = match &self.passed_tests {
             Err(cause) => format!("{FAILED}: {}", cause.replace(['|', '\n'], " ")),
             Ok(0 | 1) => "passed".to_owned(),
