@@ -130,7 +130,9 @@ fn each_row_is_passed_once_in_slices_that_a_huge_batch_limit_does_not_enlarge() 
         member.store().compact_slice().unwrap();
         slices.push(member.store().last_slice().1);
     }
-    assert!(slices.iter().all(|work| work.effort > 0 && work.passed <= 1_000), "{slices:?}");
+    let (last, others) = slices.split_last().unwrap();
+    assert!(others.iter().all(|work| (1..=1_000).contains(&work.effort)), "{slices:?}");
+    assert_eq!((last.passed, last.effort), (509, 500 + 9 * 65), "it removes the large rows");
     assert_eq!(slices.iter().map(|work| work.passed).sum::<usize>(), 5_010);
     let of_four_large_rows = slices.iter().filter(|work| work.effort == 4 * 65);
     assert_eq!(of_four_large_rows.count(), 2, "256 KiB end a slice");
