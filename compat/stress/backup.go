@@ -25,6 +25,7 @@ func (d *deployment) enableBackup(t testing.TB) {
 	d.store = harness.NewBucket(t).Proxy()
 	intervals := []string{"--backup-base-interval=15s", "--backup-verify-interval=10s"}
 	if d.settings.bulk {
+		// Each base of the soak has 300 MB, and the run lasts two hours.
 		intervals = []string{"--backup-base-interval=5m", "--backup-verify-interval=10m", "--backup-retention=20m"}
 	}
 	for _, m := range d.Members {

@@ -230,7 +230,7 @@ func drawSchedule(seed int64, episodes int, only *kind, size int) schedule {
 		}
 		e := drawEpisode(random, size, first)
 		if s.settings.backup {
-			e = append(e, drawCondition(random, pick(random, storeFaults), true))
+			e = append(e, drawStoreFault(random))
 		}
 		if only != nil {
 			e = episode{drawCondition(random, only, false)}
@@ -263,6 +263,10 @@ func drawEpisode(random *rand.Rand, size int, first *kind) episode {
 		e = append(e, drawCondition(random, k, len(e) > 0))
 	}
 	return e
+}
+
+func drawStoreFault(random *rand.Rand) condition {
+	return drawCondition(random, pick(random, storeFaults), true)
 }
 
 func drawCondition(random *rand.Rand, k *kind, isDelayed bool) condition {

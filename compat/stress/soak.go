@@ -126,7 +126,7 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 		}
 	})
 	for random := rand.New(rand.NewSource(seed)); ctx.Err() == nil && !r.isBroken(); {
-		e := append(drawEpisode(random, defaultSize, nil), drawCondition(random, pick(random, storeFaults), true))
+		e := append(drawEpisode(random, defaultSize, nil), drawStoreFault(random))
 		r.play(e)
 		t.Logf("episode %d, until %s: %s", len(r.tallies), r.now().Round(time.Second), e)
 	}
