@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"quorate/compat/harness"
 	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
@@ -27,6 +29,8 @@ const (
 
 	// fileToUseMax bounds the largest file, relative to the most that was in use.
 	fileToUseMax = 1.25
+	// backlogMax is the longest wait of a write at a rate that is still sustained. An API server gives up after that time.
+	backlogMax = time.Minute
 )
 
 // A podLoad is a real cluster's load, under which the database is half live pods and half history.
@@ -49,19 +53,22 @@ func largeFlags(s server) []string {
 	return []string{quiet, ampleQuota, "--memory-limit=2GiB"}
 }
 
-// send sends the load to c.members, and meanwhile calls observe with the bytes that the first of them has in use.
-func (l podLoad) send(c *cluster, duration time.Duration, observe func(inUse int64)) (figures []figure) {
+// send sends the load to c.members, and meanwhile calls observe with the status of the first of them. If observe gives up,
+// there are no figures.
+func (l podLoad) send(c *cluster, duration time.Duration, observe func(*pb.StatusResponse) (goesOn bool)) []figure {
 	var inUse, file int64
 	peaks := map[time.Time]float64{}
-	rows, failed := c.benchKubernetes(func() {
+	rows, failed := c.benchKubernetes(func() bool {
 		peaks[time.Now()] = c.peakMiB()
-		if status, err := c.members[0].Status(); err == nil {
-			inUse, file = max(inUse, status.DbSizeInUse), max(file, status.DbSize)
-			observe(status.DbSizeInUse)
-		}
+		status, err := c.members[0].Status()
+		inUse, file = max(inUse, status.GetDbSizeInUse()), max(file, status.GetDbSize())
+		return err != nil || observe(status)
 	}, fmt.Sprint("--nodes=", l.nodes()), fmt.Sprint("--pods-per-node=", largePodsPerNode), "--pod-size=10000", "--pod-size-max=70000",
 		fmt.Sprint("--rate=", l.nodes()/10), fmt.Sprint("--pod-rate=", l.rate), "--events", fmt.Sprint("--clients=", benchClients),
 		fmt.Sprint("--compaction-interval=", l.interval()), fmt.Sprint("--duration=", duration))
+	if rows == nil {
+		return nil
+	}
 	c.t.Logf("%+v", rows)
 	if ratio := float64(file) / float64(inUse); c.members[0].Kind != harness.Real && (failed > 0 || ratio > fileToUseMax) {
 		c.t.Errorf("%d requests have failed, and the file has grown to %.2f times the most that was in use", failed, ratio)
@@ -87,12 +94,40 @@ func (l podLoad) send(c *cluster, duration time.Duration, observe func(inUse int
 	}
 }
 
+// sustain sends the load to a new member. There are no figures if the member falls too far behind.
+func (l podLoad) sustain(t *testing.T, s server, duration time.Duration) []figure {
+	objects := int64(l.nodes() * (1 + largePodsPerNode))
+	writeRate := time.Duration(l.nodes()/10 + 2*l.rate) // renewals, changes of pods, and their events
+	began, longest := time.Now(), time.Duration(0)
+	figures := l.send(launch(t, s, 1, 1, false, largeFlags(s)...), duration, func(status *pb.StatusResponse) bool {
+		writes := time.Duration(status.Header.Revision - objects)
+		if writes <= 0 {
+			began = time.Now()
+		} else if longest = max(longest, min(time.Since(began), duration)-writes*time.Second/writeRate); longest > backlogMax {
+			t.Logf("evidence: at %d changes a second, %s is %v behind after %v, with %.1f GB in use",
+				l.rate, s.name, backlogMax, time.Since(began).Round(time.Second), float64(status.DbSizeInUse)/1e9)
+		}
+		return longest <= backlogMax
+	})
+	if figures == nil {
+		return nil
+	}
+	return append(figures, figure{"longest backlog, s", longest.Seconds()})
+}
+
 // TestMeasureLargePods sends the load to one member. The size scales with the time, so a run has about ten compactions.
+// While etcd falls behind, its rate is halved. Those runs last only until it has compacted the full history twice.
 func TestMeasureLargePods(t *testing.T) {
-	compareRounds(t, 1, []load{{"pods", func(t *testing.T, s server) []figure {
+	compareRounds(t, 1, []load{{"pods", func(t *testing.T, s server) (figures []figure) {
 		l := podLoad{harness.Scaled(t, "database mb", 200, 30_000) * 1_000_000, 1500}
 		duration := time.Duration(harness.Scaled(t, "seconds", 10, 3600)) * time.Second
-		return l.send(launch(t, s, 1, 1, false, largeFlags(s)...), duration, func(int64) {})
+		for t.Run(fmt.Sprint(l.rate), func(t *testing.T) { figures = l.sustain(t, s, duration) }) && figures == nil {
+			if l.rate /= 2; s.kind != harness.Real || l.rate < 100 {
+				t.Fatalf("%s does not sustain the load", s.name)
+			}
+			duration = 4 * l.interval()
+		}
+		return figures
 	}}})
 }
 
@@ -117,13 +152,14 @@ func largePodsInACluster(t *testing.T, s server) []figure {
 		chore()
 		chores = append(chores, figure{row, time.Since(begun).Seconds()})
 	}
-	figures := l.send(c, 3*l.interval(), func(inUse int64) {
-		if chores == nil && inUse >= int64(l.bytes)*95/100 {
+	figures := l.send(c, 3*l.interval(), func(status *pb.StatusResponse) bool {
+		if chores == nil && status.DbSizeInUse >= int64(l.bytes)*95/100 {
 			timed("saving a snapshot, s", func() { expect.Succeeds(t)(c.members[1].Etcdctl("snapshot", "save", file)) })
 			c.all.Remove(leaving)
 			c.must(os.RemoveAll(leaving.Dir))
 			timed("new member, until it votes, s", func() { c.replace(s) })
 		}
+		return true
 	})
 	revision := c.all.Settle()
 	requireEqualHashes(t, c.all.Members, revision)

@@ -49,8 +49,8 @@ func (r benchResult) includes(moment time.Time) bool {
 }
 
 // benchKubernetes runs `quorate bench kubernetes`, and calls sample four times a second meanwhile. It returns the rows by
-// their names, and the number of failed requests.
-func (c *cluster) benchKubernetes(sample func(), flags ...string) (rows map[string]benchResult, failed int) {
+// their names, and the number of failed requests. If sample gives up, there are no rows, and the load ends with the test.
+func (c *cluster) benchKubernetes(sample func() (goesOn bool), flags ...string) (rows map[string]benchResult, failed int) {
 	tools, err := harness.LoadTools()
 	c.must(err)
 	var output, complaints strings.Builder
@@ -60,7 +60,9 @@ func (c *cluster) benchKubernetes(sample func(), flags ...string) (rows map[stri
 	ended := make(chan error, 1)
 	go func() { ended <- bench.Run() }()
 	for len(ended) == 0 {
-		sample()
+		if !sample() {
+			return nil, 0
+		}
 		time.Sleep(250 * time.Millisecond)
 	}
 	var report struct{ Results []benchResult }
@@ -122,13 +124,14 @@ func serveNodes(t *testing.T, s server, nodes, seconds int) (figures []figure, i
 		threads []map[string]time.Duration
 	}
 	var samples []sample
-	rows, failed := c.benchKubernetes(func() {
+	rows, failed := c.benchKubernetes(func() bool {
 		now := sample{at: time.Now()}
 		for _, m := range c.members {
 			now.all += measure.CPUTime(t, m)
 			now.threads = append(now.threads, c.threadsOf(m))
 		}
 		samples = append(samples, now)
+		return true
 	}, fmt.Sprint("--nodes=", nodes), fmt.Sprint("--rate=", nodes/10), fmt.Sprintf("--duration=%ds", seconds), "--api-servers=3")
 
 	samples = slices.DeleteFunc(samples, func(s sample) bool { return !rows["renewal"].includes(s.at) })
