@@ -33,7 +33,8 @@ use crate::tombstones::Tombstones;
 const ELEMENT_BYTES: usize = 16;
 
 /// This many removals of small rows cost a commit about as much as one other change, because
-/// removed rows are adjacent and entire pages are dropped at once.
+/// removed rows are adjacent and entire pages are dropped at once. Each removed KiB also costs that
+/// much, because the disk may have to read it.
 const REMOVALS_PER_CHANGE: usize = 8;
 
 /// The number of small rows that are as much work to write, hash or remove as a row of this size.
@@ -87,9 +88,11 @@ pub(crate) struct Memtable {
     /// The revision of the first row, or `i64::MAX` while there is no row.
     first: AtomicI64,
     changes: AtomicUsize,
-    /// The [effort](effort_of) of the changes, and that of the removals.
+    /// The [effort](effort_of) of the changes, with three quarters of their size. A compaction
+    /// needs less of a lead over large rows, because they take no longer to list than small ones.
     written_effort: AtomicUsize,
-    removed_effort: AtomicUsize,
+    /// What the removals cost a commit, in removals of small rows.
+    removal_cost: AtomicUsize,
     bytes: AtomicUsize,
     /// The approximate database space that the new rows will take. Removals are not subtracted.
     row_bytes: AtomicU64,
@@ -109,7 +112,7 @@ impl Default for Memtable {
             first: AtomicI64::new(i64::MAX),
             changes: AtomicUsize::new(0),
             written_effort: AtomicUsize::new(0),
-            removed_effort: AtomicUsize::new(0),
+            removal_cost: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             row_bytes: AtomicU64::new(0),
             exempt_bytes: Mutex::default(),
@@ -136,7 +139,7 @@ impl Memtable {
     /// Schedules a row of bucket `key` for removal by the next commit, whichever layer holds it.
     pub(crate) fn remove(&self, at: RevKey, tombstone: bool, effort: usize) {
         self.bytes.fetch_add(size_of::<(RevKey, bool)>(), Ordering::Relaxed);
-        self.removed_effort.fetch_add(effort, Ordering::Relaxed);
+        self.removal_cost.fetch_add(1 + (effort - 1) * REMOVALS_PER_CHANGE, Ordering::Relaxed);
         self.removed.lock().push((at, tombstone));
     }
 
@@ -210,13 +213,13 @@ impl Memtable {
 
     /// The number of changes, with removals weighted by what they cost a commit.
     pub(crate) fn len(&self) -> usize {
-        let removed = self.removed_effort.load(Ordering::Relaxed);
+        let removed = self.removal_cost.load(Ordering::Relaxed);
         self.changes.load(Ordering::Relaxed) + removed.div_ceil(REMOVALS_PER_CHANGE)
     }
 
     fn count(&self, bytes: usize) {
         self.changes.fetch_add(1, Ordering::Relaxed);
-        self.written_effort.fetch_add(effort_of(bytes), Ordering::Relaxed);
+        self.written_effort.fetch_add(effort_of(bytes / 4 * 3), Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 

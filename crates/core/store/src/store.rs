@@ -512,6 +512,11 @@ impl Store {
         self.removing.as_ref().map_or(0, Compaction::rows_left)
     }
 
+    /// How often the running compaction reads a row that it removes.
+    pub fn compaction_passes(&self) -> usize {
+        self.removing.as_ref().map_or(0, |compaction| compaction.passes)
+    }
+
     /// The result and the work of the last compaction slice.
     pub fn last_slice(&self) -> (Swept, SliceWork) {
         self.last_slice

@@ -360,7 +360,8 @@ impl ApplyWorker {
         self.note_swept();
         let pending = self.pending();
         if let Some(sweep) = &mut self.sweep {
-            sweep.count_written(self.store.written_effort().saturating_sub(written_before));
+            let written = self.store.written_effort().saturating_sub(written_before);
+            sweep.count_written(written, self.store.compaction_passes());
         }
         Ok(ApplyReceipt::Entries { index, conf_changes, finished, force_snapshot, pending })
     }

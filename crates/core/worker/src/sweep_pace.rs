@@ -3,9 +3,9 @@
 //!
 //! *Invariants.*
 //! 1. The first slice is due as soon as a compaction begins.
-//! 2. A compaction scans [`ROWS_PER_WRITE`] rows for each row that is written meanwhile, so it ends
-//!    however fast clients write. It yields to them only while it is less than [`DEBT_MAX`] behind.
-//!    On both sides, a large row [counts as several](SliceWork::effort).
+//! 2. Each pass of a compaction handles [`ROWS_PER_WRITE`] rows for each row that is written
+//!    meanwhile, so it ends however fast clients write. It yields to them only while it is less
+//!    than [`DEBT_MAX`] behind. On both sides, a large row [counts as several](SliceWork::effort).
 //! 3. It also yields only while it is ahead of its schedule, which is one batch of rows for each
 //!    pause. etcd takes those pauses besides its work, so it never pauses less.
 //! 4. The node gets a receipt for the last slice, and periodically for earlier slices.
@@ -34,9 +34,9 @@ const LATE_PENDING_FACTOR: usize = 3;
 /// The most uncommitted changes that a large batch limit allows.
 const BATCH_PENDING_MAX: usize = 100_000;
 
-/// The rows that a compaction scans for each written row. One would not be enough, because a row
-/// is listed, hashed and removed.
-const ROWS_PER_WRITE: usize = 4;
+/// The rows that a compaction handles for each written row, in each of its passes. One would not
+/// be enough to catch up. With more, a slow disk would delay the writes sooner.
+const ROWS_PER_WRITE: usize = 2;
 
 /// The most rows that one batch of entries has to wait for, even if it deletes a million keys.
 const ROWS_PER_BATCH_MAX: usize = 100_000;
@@ -116,8 +116,8 @@ impl Sweep {
         self.begun + self.flags.pause.unwrap_or(ETCD_PAUSE).saturating_mul(batches)
     }
 
-    pub(crate) fn count_written(&mut self, rows: usize) {
-        self.debt += (rows * ROWS_PER_WRITE).min(ROWS_PER_BATCH_MAX);
+    pub(crate) fn count_written(&mut self, rows: usize, passes: usize) {
+        self.debt += (rows * passes * ROWS_PER_WRITE).min(ROWS_PER_BATCH_MAX);
     }
 
     /// Whether the compaction must no longer yield to writes.
@@ -239,9 +239,20 @@ mod tests {
     }
 
     #[test]
+    fn a_compaction_without_a_hash_yields_to_twice_as_many_writes() {
+        let is_behind = |rows, passes| {
+            let mut sweep = sweep(1_000, None);
+            sweep.count_written(rows, passes);
+            sweep.is_behind(SweepBounds::default())
+        };
+        assert_eq!([2_000, 2_001].map(|rows| is_behind(rows, 2)), [false, true]);
+        assert_eq!([4_000, 4_001].map(|rows| is_behind(rows, 1)), [false, true]);
+    }
+
+    #[test]
     fn a_huge_batch_waits_for_a_bounded_number_of_rows() {
         let mut sweep = sweep(1_000, None);
-        sweep.count_written(1_000_000);
+        sweep.count_written(1_000_000, 1);
         sweep.swept(at(100), rows(ROWS_PER_BATCH_MAX - DEBT_MAX - 1));
         assert!(sweep.is_behind(SweepBounds::default()));
         sweep.swept(at(100), rows(1));

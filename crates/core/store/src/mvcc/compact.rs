@@ -76,6 +76,8 @@ pub enum Swept {
 pub(crate) struct Compaction {
     pub(crate) at: Revision,
     previous: Revision,
+    /// How often each dropped row is read: for its removal, and perhaps for the hash.
+    pub(crate) passes: usize,
     /// The share of the running digest that the deletes after `previous` and up to `at` have.
     pub(crate) deletes: Sum,
     /// The database space of the deletes at `at`, which remain for watchers.
@@ -106,6 +108,7 @@ impl Compaction {
         Self {
             at,
             previous,
+            passes: 1 + usize::from(is_hashed),
             deletes: Sum::default(),
             retained_delete_bytes: 0,
             last: Swept::Nothing,

@@ -139,7 +139,7 @@ fn each_row_is_passed_once_in_slices_that_a_huge_batch_limit_does_not_enlarge() 
 }
 
 #[test]
-fn large_rows_weigh_as_much_when_they_are_removed_as_when_they_were_written() {
+fn large_rows_weigh_by_their_size_when_they_are_written_and_removed() {
     let mut member = Member::new(hashed_up_to(0));
     member.flush();
     for _ in 0..21 {
@@ -147,9 +147,10 @@ fn large_rows_weigh_as_much_when_they_are_removed_as_when_they_were_written() {
         let put = Some(pb::PutRequest { key, value, ..<_>::default() });
         member.apply(Request { put, ..<_>::default() });
     }
-    assert_eq!(member.store().written_effort(), 21 * 1_025);
+    assert_eq!(member.store().written_effort(), 21 * 769);
     compact(&mut member);
     member.flush();
+    assert_eq!(member.store().compaction_passes(), 1, "nothing is hashed");
     let slices = [(); 4].map(|()| {
         member.store().compact_slice().unwrap();
         member.store().last_slice().1
@@ -157,7 +158,7 @@ fn large_rows_weigh_as_much_when_they_are_removed_as_when_they_were_written() {
     assert_eq!(slices.map(|work| work.passed), [0, 8, 8, 4], "8 MiB end a slice");
     assert_eq!(slices[1].effort, 8 * 1_025);
     // This number makes the compaction wait for a commit, which has to read all these rows.
-    assert!(member.store().changes_pending() > 20 * 128);
+    assert!(member.store().changes_pending() > 20 * 1_024);
 }
 
 #[test]
