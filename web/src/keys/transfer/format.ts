@@ -163,7 +163,7 @@ export function parseExport(bytes: Uint8Array): ExportFile {
         isComplete = true;
       }
     } catch (error) {
-      throw new Error(`Line ${index + 1}: ${(error as Error).message}.`);
+      throw new Error(`Line ${index + 1}: ${(error as Error).message}.`, { cause: error });
     }
   }
   if (file && isComplete) return file;
