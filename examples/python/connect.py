@@ -139,7 +139,7 @@ class Etcd:
         self.ending.wait(seconds)
         self.remaining()
 
-    def briefly(self) -> "Etcd":
+    def briefly(self) -> Etcd:
         """For cleaning up. Its requests outlast this object's end, but only by a few seconds."""
         etcd = Etcd(self.connection, 2 * TIMEOUT)
         etcd.is_stopping = lambda: False

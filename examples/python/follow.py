@@ -16,7 +16,7 @@ QUIET = 300.0  # Seconds of silence that end a watch, in case only its own conne
 CHUNK = 1 << 26  # Bytes for one read at most. `iter_lines` copies a partial line at each read.
 
 
-def watch(etcd: Etcd, keys: Json, after: int) -> Generator[Json, None, None]:
+def watch(etcd: Etcd, keys: Json, after: int) -> Generator[Json]:
     """Yields the responses with changes after a revision. Ends at any failure or the deadline."""
     probe = {"key": keys["key"], "count_only": True}
     request = {"create_request": {**keys, "start_revision": after + 1}}

@@ -62,7 +62,7 @@ class Session(Etcd):
                 step()
         self.ending.set()
 
-    def lock(self, prefix: str, value: str) -> "Held":
+    def lock(self, prefix: str, value: str) -> Held:
         """Waits until this session has the oldest key under a prefix, and holds it to its end."""
         key = f"{prefix}{self.lease:x}"
         self.txn([], put(key, value, self.lease))  # A repeated put keeps the create revision.
