@@ -88,7 +88,7 @@ fn prepare(compat: &Path, folder: &Path) -> Result<()> {
             fs::copy(file.path(), to.join(file.file_name()))?;
         }
     }
-    let module = "module quorate/upstream\n\ngo 1.26\n\ntool go.etcd.io/etcd/etcdutl/v3\n";
+    let module = "module quorate/upstream\n\ngo 1.27\n\ntool go.etcd.io/etcd/etcdutl/v3\n";
     fs::write(folder.join("go.mod"), module)?;
     Ok(())
 }

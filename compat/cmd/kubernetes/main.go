@@ -15,9 +15,6 @@ import (
 	"os/exec"
 )
 
-// The modules need a newer Go than the rest of compat/. The go command downloads this toolchain as a module.
-const toolchain = "go1.27.3"
-
 func main() {
 	if err := run(append(os.Args[1:], "", "")); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -40,7 +37,7 @@ func run(words []string) error {
 func goTool(dir string, args ...string) ([]byte, error) {
 	cmd := exec.Command("go", args...)
 	cmd.Dir, cmd.Stderr = dir, os.Stderr
-	cmd.Env = append(os.Environ(), "GOTOOLCHAIN="+toolchain, "GOWORK=off")
+	cmd.Env = append(os.Environ(), "GOWORK=off")
 	output, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w\n%s", cmd, err, output)
