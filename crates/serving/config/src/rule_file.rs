@@ -248,31 +248,35 @@ fn build(text: &str) -> Result<Node, (usize, String)> {
         })?;
         let line = span.start.line();
         let (node, anchor) = match event {
-            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. } => {
                 if open.len() == DEPTH_MAX {
                     return Err((line, format!("more than {DEPTH_MAX} levels of nesting")));
                 }
-                open.push((line, anchor, Vec::new()));
+                open.push((line, anchor_id, Vec::new()));
                 continue;
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some((line, anchor, items)) = open.pop() else { continue };
-                let kind = if event == Event::SequenceEnd { Content::List } else { Content::Map };
+                let is_list = matches!(event, Event::SequenceEnd { .. });
+                let kind = if is_list { Content::List } else { Content::Map };
                 (Node { line, content: kind(items.into()) }, anchor)
             }
-            Event::Scalar(text, _, anchor, Some(tag)) if tag.to_string().ends_with("binary") => {
-                let bytes = BASE64_STANDARD.decode(String::from_iter(text.split_whitespace()));
+            Event::Scalar { value, anchor_id, tag: Some(tag), .. }
+                if tag.to_string().ends_with("binary") =>
+            {
+                let bytes = BASE64_STANDARD.decode(String::from_iter(value.split_whitespace()));
                 let Some(text) = bytes.ok().and_then(|bytes| String::from_utf8(bytes).ok()) else {
                     return Err((line, "a !!binary value must be UTF-8 text in base64".into()));
                 };
-                (Node { line, content: Content::Text(text.into()) }, anchor)
+                (Node { line, content: Content::Text(text.into()) }, anchor_id)
             }
-            Event::Scalar(text, style, anchor, _) => {
-                let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null");
-                let content = if is_null { Content::Empty } else { Content::Text(text.into()) };
-                (Node { line, content }, anchor)
+            Event::Scalar { value, style, anchor_id, .. } => {
+                let is_null = matches!(style, ScalarStyle::Plain { .. })
+                    && matches!(&*value, "" | "~" | "null");
+                let content = if is_null { Content::Empty } else { Content::Text(value.into()) };
+                (Node { line, content }, anchor_id)
             }
-            Event::Alias(anchor) => match anchors.get(&anchor) {
+            Event::Alias { anchor_id, .. } => match anchors.get(&anchor_id) {
                 Some(node) => (Node { line, content: node.content.clone() }, 0),
                 None => return Err((line, "an alias refers to a value that contains it".into())),
             },

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::KeyPair as _;
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use base64::prelude::BASE64_STANDARD;
 
 use super::*;
 use crate::method::{Family, RsaKeyPair};

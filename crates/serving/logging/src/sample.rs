@@ -47,7 +47,7 @@ fn admits_at(slot: &AtomicU64, period: u64) -> bool {
     let period = period << COUNT_BITS;
     let next = |word: u64| if word >> COUNT_BITS << COUNT_BITS == period { word } else { period };
     let counted =
-        slot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |word| Some(next(word) + 1));
+        slot.try_update(Ordering::Relaxed, Ordering::Relaxed, |word| Some(next(word) + 1));
     // The closure never returns `None`, so either variant holds the previous value.
     let (Ok(before) | Err(before)) = counted;
     let count = (next(before) + 1) & u64::from(u32::MAX);

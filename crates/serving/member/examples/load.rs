@@ -171,7 +171,7 @@ fn load(members: &[Member], is_put: bool, sizes: [usize; 3]) -> Vec<Duration> {
         executors.next().spawn(async move {
             let mut times = Vec::new();
             let next = |left: usize| left.checked_sub(1);
-            while let Ok(number) = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next) {
+            while let Ok(number) = left.try_update(Ordering::Relaxed, Ordering::Relaxed, next) {
                 let begun = Instant::now();
                 request(&member, is_put, number).await;
                 times.push(begun.elapsed());

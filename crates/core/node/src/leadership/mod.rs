@@ -233,7 +233,7 @@ impl Leadership {
             }
         }
         let latest = transfer.began + self.health.election * TRANSFER_TIMEOUTS_MAX;
-        self.transfer = Some(transfer).filter(|_| now < latest.min(transfer.stage.1 + time));
+        self.transfer = (now < latest.min(transfer.stage.1 + time)).then_some(transfer);
         if self.transfer.is_none() && raft.is_leader() {
             raft.transfer_leader(raft.id());
         }

@@ -251,7 +251,7 @@ impl<'a> Records<'a> {
         while rest.len() >= RUN {
             let (first, count) = (u64_at(rest, 0), u32_at(rest, 8) as usize);
             let Some(sums) = rest.get(RUN..RUN + count * 4) else { return };
-            f(PageId(first), sums.chunks_exact(4).map(|sum| u32_at(sum, 0)).collect());
+            f(PageId(first), sums.as_chunks::<4>().0.iter().map(|sum| u32_at(sum, 0)).collect());
             rest = &rest[RUN + count * 4..];
         }
     }

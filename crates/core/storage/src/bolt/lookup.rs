@@ -243,7 +243,7 @@ impl Lookup {
 /// misses overlap, unlike the misses of a binary search.
 fn prefetch(page: &Page) {
     const LINE_BYTES: usize = 64;
-    let lines = page.bytes().chunks_exact(LINE_BYTES).take(4096 / LINE_BYTES);
+    let lines = page.bytes().as_chunks::<LINE_BYTES>().0.iter().take(4096 / LINE_BYTES);
     std::hint::black_box(lines.fold(0, |all, line| all ^ line[0]));
 }
 

@@ -570,7 +570,12 @@ pub(super) fn parse_freelist(bytes: &[u8]) -> Result<Vec<PageId>, Fault> {
         return Fault::new(10, format!("the freelist is too short for its {count} entries"));
     }
     let end = start + count as usize * 8;
-    Ok(bytes[start..end].chunks_exact(8).map(|number| PageId(u64_at(number, 0))).collect())
+    Ok(bytes[start..end]
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .map(|number| PageId(u64_at(number, 0)))
+        .collect())
 }
 
 #[cfg(test)]

@@ -157,7 +157,7 @@ impl KeyScan<KeySpace> {
                 match stopped {
                     Some(change) => {
                         self.next = Some(key.into());
-                        self.unfinished = Some((change, space)).filter(|_| space.has_rows());
+                        self.unfinished = space.has_rows().then_some((change, space));
                     }
                     None if space.has_rows() => self.push(key, space),
                     None => {}

@@ -113,14 +113,14 @@ pub(super) async fn serve(
             response::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed")
         }
         "/leases" => match read(body).await.map(proto::decode::<LeaseKeepAliveRequest>) {
-            Err(refusal) => refusal,
+            Err(refusal) => *refusal,
             Ok(Err(_)) => unreadable(),
             Ok(Ok(LeaseKeepAliveRequest { id })) => {
                 call.run(Rpc::LeaseKeepAlive, id, |api| renew(api, LeaseId(id))).await
             }
         },
         "/leases/internal" => match read(body).await.map(proto::decode::<LeaseInternalRequest>) {
-            Err(refusal) => refusal,
+            Err(refusal) => *refusal,
             Ok(Err(_)) => unreadable(),
             Ok(Ok(body)) => {
                 let asked = body.lease_time_to_live_request.unwrap_or_default();
@@ -144,14 +144,15 @@ pub(super) async fn serve(
     }
 }
 
-pub(super) async fn read(body: Source) -> Result<Bytes, PlainResponse> {
-    match Limited::new(body, BODY_BYTES_MAX).collect().await {
-        Ok(body) => Ok(body.to_bytes()),
+pub(super) async fn read(body: Source) -> Result<Bytes, Box<PlainResponse>> {
+    let (status, text) = match Limited::new(body, BODY_BYTES_MAX).collect().await {
+        Ok(body) => return Ok(body.to_bytes()),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => {
-            Err(response::error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large"))
+            (StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
-        Err(_) => Err(response::error(StatusCode::BAD_REQUEST, "error reading body")),
-    }
+        Err(_) => (StatusCode::BAD_REQUEST, "error reading body"),
+    };
+    Err(Box::new(response::error(status, text)))
 }
 
 fn unreadable() -> PlainResponse {

@@ -72,7 +72,7 @@ impl Probes {
         }
         match (base::go::parse_uint(id, 16), forwarded::read(body).await) {
             (Err(_), _) => response::not_found(),
-            (_, Err(refusal)) => refusal,
+            (_, Err(refusal)) => *refusal,
             (Ok(id), Ok(error)) => {
                 exit_report::receive(member, base::MemberId(id), &error);
                 Response::new(Body::Empty)
@@ -84,7 +84,7 @@ impl Probes {
     pub(super) async fn serve_tokens(&self, body: Source) -> Response<Body> {
         let wanted = match forwarded::read(body).await {
             Ok(wanted) => wanted,
-            Err(refusal) => return refusal,
+            Err(refusal) => return *refusal,
         };
         match lasting::answer(&self.0.core, wanted).await {
             Ok(table) => response::with_type(BINARY, table),

@@ -39,7 +39,7 @@ impl Connection {
         if head.has(flag::ACK) {
             return Ok(());
         }
-        for pair in payload.chunks_exact(6) {
+        for pair in payload.as_chunks::<6>().0 {
             let (mut number, mut value) = pair.split_at(2);
             self.set(number.get_u16(), value.get_u32())?;
         }

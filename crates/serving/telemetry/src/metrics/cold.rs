@@ -63,7 +63,7 @@ impl ColdReads {
     }
 
     fn is_cold(&self, window: u64) -> bool {
-        self.cold_before.fetch_update(Relaxed, Relaxed, |end| (end <= window).then_some(0)).is_err()
+        self.cold_before.try_update(Relaxed, Relaxed, |end| (end <= window).then_some(0)).is_err()
     }
 }
 

@@ -126,7 +126,7 @@ impl Histogram {
         self.buckets[at].increment();
         let add = |bits: u64| Some((f64::from_bits(bits) + value).to_bits());
         // The update cannot fail, because `add` always returns `Some`.
-        let _sum = self.sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let _sum = self.sum.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 
     /// Returns a snapshot of the current counts.

@@ -52,7 +52,7 @@ fn digits<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     if text.len() != 2 * N {
         return None;
     }
-    for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
+    for (byte, pair) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
         for digit in pair {
             let value = b"0123456789abcdef".iter().position(|known| known == digit)?;
             *byte = *byte << 4 | value as u8;

@@ -39,7 +39,7 @@ fn database() -> PathBuf {
 
 fn pages(disk: &SimDisk) -> Vec<Vec<u8>> {
     let bytes = disk.read(&database()).unwrap_or_default();
-    bytes.chunks_exact(PAGE).map(<[u8]>::to_vec).collect()
+    bytes.as_chunks::<PAGE>().0.iter().map(Vec::from).collect()
 }
 
 impl Corruption {

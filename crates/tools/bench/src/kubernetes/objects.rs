@@ -96,7 +96,7 @@ impl Objects {
         };
         let new = if kv.version == 0 { -kv.mod_revision } else { kv.mod_revision };
         let if_newer = |old: i64| (old.abs() < kv.mod_revision).then_some(new);
-        let _ = watched.fetch_update(Ordering::Relaxed, Ordering::Relaxed, if_newer);
+        let _ = watched.try_update(Ordering::Relaxed, Ordering::Relaxed, if_newer);
     }
 
     /// Draws a pod's size, which it keeps. Sizes are exponentially distributed: most are small.

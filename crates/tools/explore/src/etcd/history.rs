@@ -158,5 +158,5 @@ impl Key<'_> {
 /// The revision up to which all events were sent, if `response` is a progress notification.
 fn progress(response: &WatchResponse) -> Option<i64> {
     let is_progress = response.events.is_empty() && !response.created;
-    Some(response.header?.revision).filter(|_| is_progress)
+    is_progress.then_some(response.header?.revision)
 }

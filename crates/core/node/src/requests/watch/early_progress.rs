@@ -40,8 +40,7 @@ impl ProgressPacer {
         let cost = Duration::from_secs(watchers as u64) / NOTIFICATIONS_PER_SECOND_MAX;
         let begins = |last| Moment::from_nanos(last).max(now) + cost;
         let advance = |last| (watchers > 0 && begins(last) < ends).then(|| begins(last).as_nanos());
-        let last =
-            self.last_turn.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).ok()?;
+        let last = self.last_turn.try_update(Ordering::Relaxed, Ordering::Relaxed, advance).ok()?;
         Some(Turn { watchers, begins: begins(last), ends })
     }
 }

@@ -566,7 +566,7 @@ impl Runner {
             r#type: Some(kind.into()),
             to: Some(1),
             from: Some(args.number("from", 2)?),
-            term: Some(term).filter(|_| !is_prop),
+            term: (!is_prop).then_some(term),
             index: Some(index),
             log_term: Some(args.number("log-term", 0)?),
             commit: Some(args.number("commit", 0)?),

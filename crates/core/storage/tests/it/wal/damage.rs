@@ -35,7 +35,7 @@ fn sample(last: &[u8]) -> Sample {
             _ => random_entry(&mut rng, 1, index, 350),
         };
         let state = state(more.term(), 1, index - 1);
-        wal.append(std::slice::from_ref(&more), Some(&state).filter(|_| index < LAST)).unwrap();
+        wal.append(std::slice::from_ref(&more), (index < LAST).then_some(&state)).unwrap();
         if index == 4 {
             wal.save_snapshot(&snapshot(3, 1)).unwrap();
         }
