@@ -20,6 +20,7 @@ use super::backup::ENCRYPT_TO;
 use super::check::Invalid;
 use super::flags::{DROP_V2_DATA, FLAGS, find, parse_urls, set_cors, similar};
 use super::gates::set_feature_gates;
+use super::json::Json;
 use super::keys::{self, Deferred, Flat, ValueError};
 use super::parse::{Notice, Refusal, check_log_level, review_v2_settings};
 use super::removed::{RemovedFlag, find_removed};
@@ -280,7 +281,7 @@ fn to_json(text: &str) -> Result<Value, String> {
             line + 1
         ));
     }
-    serde_saphyr::from_str_with_options(first, options).map_err(|error| {
+    serde_saphyr::from_str_with_options(first, options).map(|Json(value)| value).map_err(|error| {
         let text = error.to_string();
         let line = error.location().map_or(0, |location| location.line());
         let reason = text.lines().next().unwrap_or_default();
@@ -355,6 +356,7 @@ mod tests {
         assert_eq!(config("snapshot-count: 1e3").snapshot_count, 1000);
         assert_eq!(config("snapshot-count: 0x10").snapshot_count, 16);
         assert_eq!(config("1: b\nname: c").name, "c");
+        assert_eq!(config("x: [-99999999999999999999, ~, !!null , {a: }]\nname: c").name, "c");
         assert_eq!(config("{\n\t\"name\": \"json\",\n\t\"max-wals\": 7}").max_wals, 7);
         let merged = "x: &a {cert-file: c}\nclient-transport-security:\n  <<: *a\n  key-file: k\n";
         assert_eq!(config(merged).client_tls.cert_file, "c");

@@ -26,6 +26,7 @@ mod gates;
 mod groups;
 mod help;
 mod host;
+mod json;
 mod keys;
 mod loopback;
 mod overridden;

@@ -6,6 +6,9 @@
 
 use std::fmt::{Display, Write as _};
 
+use unicode_properties::GeneralCategoryGroup::{Other, Separator};
+use unicode_properties::UnicodeGeneralCategory as _;
+
 /// Formats a list like Go's `%q`: `["one" "two"]`. The result matches Go only for printable text.
 pub fn quoted_list<T: Display>(list: &[T]) -> String {
     let words: Vec<_> = list.iter().map(|word| format!("{:?}", word.to_string())).collect();
@@ -63,10 +66,9 @@ fn quote_char(out: &mut String, c: char, delimiter: char) {
     }
 }
 
-/// Returns whether Go prints `c` without escaping it. Rust escapes a combining mark at the start of
-/// a string but Go does not, so the test puts a letter in front of `c`.
+/// Returns whether Go prints `c` without escaping it.
 fn is_print(c: char) -> bool {
-    c == ' ' || (!c.is_whitespace() && format!("a{c}").escape_debug().count() == 2)
+    c == ' ' || !matches!(c.general_category_group(), Separator | Other)
 }
 
 /// Parses the Go string literal at the start of `text`, either `"..."` or a raw literal in

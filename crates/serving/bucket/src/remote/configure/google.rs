@@ -22,7 +22,8 @@ impl Setup<'_> {
         let Location { bucket, options, .. } = self.location;
         let (settings, secrets) =
             self.settings::<GoogleConfigKey>("GOOGLE_", &["SERVICE_ACCOUNT"])?;
-        let mut builder = GoogleCloudStorageBuilder::new();
+        // Bulk deletion is part of another API, which not every endpoint or proxy offers.
+        let mut builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
         for (key, value) in settings {
             builder = builder.with_config(key, value);
         }
