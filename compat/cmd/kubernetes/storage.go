@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"sync"
 
 	"quorate/compat/harness"
@@ -70,7 +71,7 @@ var serverSource []byte
 
 // buildStorageTests returns the directory of the test programs. It compiles them once for each version of their sources.
 func buildStorageTests() (string, error) {
-	digest := sha256.Sum256(fmt.Append(nil, module, toolchain, packages, serverSource))
+	digest := sha256.Sum256(fmt.Append(nil, module, runtime.Version(), packages, serverSource))
 	dir := kubernetesDir(fmt.Sprintf("storage-%x", digest[:6]))
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
