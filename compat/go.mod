@@ -1,9 +1,6 @@
 module quorate/compat
 
-go 1.27.0
-
-// etcd is the oracle, so it keeps the defaults of the Go version that its releases are built with.
-godebug default=go1.26
+go 1.26.0
 
 tool (
 	github.com/summerwind/h2spec/cmd/h2spec

@@ -282,8 +282,8 @@ func poisonStreams(t *testing.T, c *harness.Cluster, r *rand.Rand, target *harne
 	}
 	u64 := func(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 	frames := [][]byte{
-		bytes.Repeat([]byte{0xff}, 64), // a huge length, or an unknown kind
-		u64(600 << 20),                 // longer than a message may be
+		bytes.Repeat([]byte{0xff}, 64),                       // a huge length, or an unknown kind
+		u64(600 << 20),                                       // longer than a message may be
 		append(u64(100), bytes.Repeat([]byte{0xff}, 100)...), // not a valid message
 		append(u64(uint64(len(empty))), empty...),            // an empty message; in the other stream a heartbeat
 		{9, 9, 9},                        // an unknown kind

@@ -1,9 +1,6 @@
 module quorate/compat/etcd35
 
-go 1.27.0
-
-// etcd is the oracle, so it keeps the defaults of the Go version that its releases are built with.
-godebug default=go1.26
+go 1.26.0
 
 require (
 	github.com/spf13/cobra v1.1.3

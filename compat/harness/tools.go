@@ -19,6 +19,10 @@ type Tools struct {
 	Ours    string // the Quorate binary
 }
 
+// oracleToolchain is the Go of etcd's release, which the go command downloads. Built with a newer one, etcd would give
+// answers that no user sees, such as other errors for bad JSON. So the go.mod files that goBuild uses ask for no newer Go.
+const oracleToolchain = "go1.26.12"
+
 // goBuild builds packages of the module in dir, unless COMPAT_PREPARED says that cmd/prepare has built everything.
 func goBuild(dir, output string, packages ...string) error {
 	if os.Getenv("COMPAT_PREPARED") != "" {
@@ -27,7 +31,7 @@ func goBuild(dir, output string, packages ...string) error {
 	// The first process writes the programs. The others then find them up to date, and leave them in place.
 	defer lock("build")()
 	// Omit debug information, which cuts the link time by a third.
-	return run(dir, "go", append([]string{"build", "-ldflags=-w", "-o", output}, packages...)...)
+	return run(dir, "env", append([]string{"GOTOOLCHAIN=" + oracleToolchain, "go", "build", "-ldflags=-w", "-o", output}, packages...)...)
 }
 
 var tools = sync.OnceValues(loadTools)

@@ -47,7 +47,8 @@ pub(crate) fn run(root: &Path, version: &str) -> Result<()> {
     }
     Job::new("go", &["mod", "tidy"]).run(&folder)?;
     let tools = ["./cmd/etcd", "./cmd/etcdctl", "go.etcd.io/etcd/etcdutl/v3"];
-    Job::new("go", &[&["build", "-o", "bin/"], &tools[..]].concat()).run(&folder)?;
+    let build = Job::new("go", &[&["build", "-o", "bin/"], &tools[..]].concat());
+    build.env("GOTOOLCHAIN", &toolchain(&folder)?).run(&folder)?;
 
     println!("\nmessages that differ from the etcd release that Quorate targets:");
     let (ours, theirs) = (messages(&compat)?, messages(&folder)?);
@@ -88,9 +89,17 @@ fn prepare(compat: &Path, folder: &Path) -> Result<()> {
             fs::copy(file.path(), to.join(file.file_name()))?;
         }
     }
-    let module = "module quorate/upstream\n\ngo 1.27\n\ntool go.etcd.io/etcd/etcdutl/v3\n";
+    let module = "module quorate/upstream\n\ngo 1.26\n\ntool go.etcd.io/etcd/etcdutl/v3\n";
     fs::write(folder.join("go.mod"), module)?;
     Ok(())
+}
+
+/// The Go of the chosen etcd release. Some of etcd's answers depend on it.
+fn toolchain(module: &Path) -> Result<String> {
+    let words = ["list", "-m", "-f", "{{.GoMod}}", "go.etcd.io/etcd/server/v3"];
+    let text = fs::read_to_string(Job::new("go", &words).output(module)?.trim())?;
+    let named = text.lines().find_map(|line| line.strip_prefix("toolchain "));
+    Ok(named.map_or("auto".to_owned(), |name| format!("{name}+auto")))
 }
 
 fn messages(module: &Path) -> Result<BTreeSet<String>> {
