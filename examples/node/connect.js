@@ -4,8 +4,9 @@
 import { X509Certificate } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { isIP } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import { createSecureContext } from 'node:tls';
+import tls from 'node:tls';
 import { noop } from 'cockatiel';
 import { Etcd3 } from 'etcd3';
 
@@ -14,6 +15,15 @@ import { Etcd3 } from 'etcd3';
 export const TIMEOUT = 2000; // Milliseconds for one request. A frozen member sends no error.
 export const PAUSE = 200; // Milliseconds between two attempts.
 const REFUSALS = /^\d+ (INVALID_ARGUMENT|PERMISSION_DENIED|FAILED_PRECONDITION|OUT_OF_RANGE)/;
+
+// gRPC sends the host as the TLS server name, which Node refuses if it is an IP address. etcd3 has
+// no option for this. Without a server name, Node still checks the certificate against the host.
+tls.connect = new Proxy(tls.connect, {
+  apply(original, self, [options, ...rest]) {
+    const allowed = isIP(options?.servername) ? { ...options, servername: undefined } : options;
+    return Reflect.apply(original, self, [allowed, ...rest]);
+  },
+});
 
 /** The settings or the request are wrong, so another attempt would not help. */
 export class Refused extends Error {}
@@ -57,7 +67,7 @@ function readCredentials(settings) {
     const [ca, cert, key] = files.map((file) => (file ? readFileSync(file) : undefined));
     if (!cert !== !key) throw new Error('a certificate and its key must be set together');
     if (ca) new X509Certificate(ca);
-    createSecureContext({ cert, key });
+    tls.createSecureContext({ cert, key });
     // Without a CA, gRPC uses the roots that Node trusts.
     return { rootCertificate: /** @type {Buffer} */ (ca), certChain: cert, privateKey: key };
   } catch (error) {
