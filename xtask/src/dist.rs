@@ -19,17 +19,12 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     Job::cargo(&["build", "--locked", "--profile", "dist", "--features", "dist"]).run(root)?;
     let folder = root.join(FOLDER);
     // This is a hard link to cargo's own file, which must stay unstripped for the next build.
-    let unstripped = folder.join("deps/quorate.whole");
+    let unstripped = folder.join("quorate.whole");
     std::fs::rename(folder.join("quorate"), &unstripped)?;
     let objcopy = |words: &[&str]| Job::new("objcopy", words).run(&folder).map(drop);
-    objcopy(&["--only-keep-debug", "deps/quorate.whole", "quorate.debug"])
+    objcopy(&["--only-keep-debug", "quorate.whole", "quorate.debug"])
         .context("cannot split off the symbols; objcopy from binutils is required")?;
-    objcopy(&[
-        "--strip-debug",
-        "--add-gnu-debuglink=quorate.debug",
-        "deps/quorate.whole",
-        "quorate",
-    ])?;
+    objcopy(&["--strip-debug", "--add-gnu-debuglink=quorate.debug", "quorate.whole", "quorate"])?;
     std::fs::remove_file(unstripped)?;
     for name in ["quorate", "quorate.debug"] {
         let size = std::fs::metadata(folder.join(name))?.len();

@@ -15,6 +15,9 @@ use crate::job::Job;
 /// Quorate 1.2.0, beside which the measurements and the procedures run.
 const LAST_RELEASE: &str = "6df79263";
 
+/// The toolchain of that release. Its `cargo xtask dist` does not work with ours.
+const LAST_RELEASE_RUST: &str = "1.95.0";
+
 /// The proofs, each with its percentage of the full size. Those of safety come first.
 const PARTS: &[(&str, u32)] = &[
     ("guarantees", 100),
@@ -126,7 +129,8 @@ fn last_release(root: &Path) -> Result<PathBuf> {
         git(root, &["archive", "--output", &format!("{}.tar", source.display()), LAST_RELEASE])?;
         Job::new("tar", &["--extract", "--file", &format!("../{LAST_RELEASE}.tar")])
             .run(&source)?;
-        Job::cargo(&["xtask", "dist"]).run(&source)?;
+        let words = ["run", "--install", LAST_RELEASE_RUST, "cargo", "xtask", "dist"];
+        Job::new("rustup", &words).run(&source)?;
         std::fs::rename(source.join("target/dist/quorate"), &binary)?;
     }
     Ok(binary)
