@@ -19,8 +19,8 @@ type Tools struct {
 	Ours    string // the Quorate binary
 }
 
-// oracleToolchain is the Go of etcd's release, which the go command downloads. Built with a newer one, etcd would give
-// answers that no user sees, such as other errors for bad JSON. So the go.mod files that goBuild uses ask for no newer Go.
+// oracleToolchain is the Go version that etcd's release was built with. The go command downloads it. A newer version
+// changes some of etcd's answers, such as its errors for bad JSON. The modules that goBuild builds must not require one.
 const oracleToolchain = "go1.26.12"
 
 // goBuild builds packages of the module in dir, unless COMPAT_PREPARED says that cmd/prepare has built everything.

@@ -13,7 +13,7 @@ pub(super) fn script(root: &Path, words: &[&str]) -> Job {
 }
 
 /// Installs the libraries. At the lowest priority, the downloads could time out. The Go programs
-/// are built with the comparison, whose compiled packages they share.
+/// are built with the comparison.
 pub(super) fn install(root: &Path) -> Result<Outcome> {
     need!(["python3", "mvn", "npm"]);
     Ok(Outcome::Done(script(root, &["build", "python", "java", "node"]).run(root)?))

@@ -33,8 +33,8 @@ use crate::tombstones::Tombstones;
 const ELEMENT_BYTES: usize = 16;
 
 /// This many removals of small rows cost a commit about as much as one other change, because
-/// removed rows are adjacent and entire pages are dropped at once. Each removed KiB also costs that
-/// much, because the disk may have to read it.
+/// removed rows are adjacent and entire pages are dropped at once. Each KiB of a removed row costs
+/// as much as one change, because the commit may have to read it from the disk.
 const REMOVALS_PER_CHANGE: usize = 8;
 
 /// The number of small rows that are as much work to write, hash or remove as a row of this size.
@@ -88,8 +88,9 @@ pub(crate) struct Memtable {
     /// The revision of the first row, or `i64::MAX` while there is no row.
     first: AtomicI64,
     changes: AtomicUsize,
-    /// The [effort](effort_of) of the changes, with three quarters of their size. A compaction
-    /// needs less of a lead over large rows, because they take no longer to list than small ones.
+    /// The [effort](effort_of) of the changes, counted with three quarters of their size. A
+    /// compaction must outpace the writes, partly to make up for listing its rows. Listing does not
+    /// take longer for large rows, so they need a smaller margin.
     written_effort: AtomicUsize,
     /// What the removals cost a commit, in removals of small rows.
     removal_cost: AtomicUsize,
