@@ -61,7 +61,10 @@ func compareRounds(t *testing.T, rounds int, loads []load) {
 				// Quorate begins, so that a long run shows its failures early.
 				s := servers[(round+turn+len(servers)-1)%len(servers)]
 				passed := t.Run(load.name+"/"+s.name, func(t *testing.T) {
-					for _, f := range load.run(t, s) {
+					figures := load.run(t, s)
+					// The table comes last, so a run that fails or is interrupted has only these lines.
+					t.Log(figures)
+					for _, f := range figures {
 						if !slices.Contains(rows, f.row) {
 							rows = append(rows, f.row)
 						}
