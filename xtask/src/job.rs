@@ -1,6 +1,5 @@
 //! Runs a program, shows what it prints, and counts the tests that it reports.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -17,9 +16,6 @@ const NAMED_FAILURES_MAX: usize = 5;
 /// The text after this marker in an output line is a result, which a proof repeats at its end.
 const EVIDENCE: &str = "evidence: ";
 
-/// The text after this marker is a size that `harness.Scaled` has chosen, such as `kills: 100`.
-const SIZE: &str = "scaled size: ";
-
 /// The test results that cargo, Go and Node.js report.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
@@ -31,8 +27,6 @@ pub(crate) struct Counts {
     pub(crate) skipped: Vec<String>,
     /// The evidence lines that the program printed.
     pub(crate) evidence: Vec<String>,
-    /// The sizes at which the Go tests have run.
-    pub(crate) sizes: BTreeSet<String>,
 }
 
 impl Counts {
@@ -42,7 +36,6 @@ impl Counts {
         self.failures.extend(other.failures.iter().cloned());
         self.skipped.extend(other.skipped.iter().cloned());
         self.evidence.extend(other.evidence.iter().cloned());
-        self.sizes.extend(other.sizes.iter().cloned());
     }
 
     /// Parses one line of output. Returns whether the line is shown even in quiet mode.
@@ -51,7 +44,6 @@ impl Counts {
             self.evidence.push(evidence.trim().to_owned());
             return true;
         }
-        self.sizes.extend(line.split_once(SIZE).map(|(_, size)| size.trim().to_owned()));
         let line = line.trim_start();
         // Go succeeds if a build tag or a filter for subtests leaves nothing to run.
         if line.starts_with("ok ") && line.ends_with("[no tests to run]") {
@@ -291,7 +283,6 @@ mod tests {
             "    --- FAIL: TestA/b (0.10s)",
             "--- SKIP: TestC (0.00s)",
             "    state_test.go:9: evidence: 12 crashes, seed 7",
-            "    state_test.go:9: scaled size: crashes: 12",
             "# pass 5",
             "ℹ fail 1",
             "ℹ tests 6",
@@ -305,7 +296,6 @@ mod tests {
             failures: vec!["TestA/b".to_owned()],
             skipped: vec!["TestC".to_owned()],
             evidence: vec!["12 crashes, seed 7".to_owned()],
-            sizes: ["crashes: 12".to_owned()].into(),
         };
         assert_eq!(counts, expected);
     }

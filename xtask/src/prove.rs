@@ -4,6 +4,7 @@
 //! passed or failed. A run passes if each command has its expected result and skips no test. (Some
 //! commands must fail, to show that a check can fail.) No run overwrites the logs of another.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -23,6 +24,9 @@ use table::PAGE;
 
 /// The folder with the output of every command.
 const LOGS: &str = "target/proofs";
+
+/// The text after this marker is a size that `harness.Scaled` has chosen, such as `kills: 100`.
+const SIZE: &str = "scaled size: ";
 
 /// The folder into which `compat/cmd/kubernetes` builds Kubernetes' servers.
 const KUBERNETES: &str = "compat/bin/kubernetes/bin";
@@ -50,7 +54,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     println!("the output is in {}", logs.display());
     if !options.is_trial() {
         let mut sizes = sizes(proof.commands, &options);
-        sizes.extend(outcome.iter().flat_map(|counts| counts.sizes.clone()));
+        sizes.extend(logged_sizes(&logs)?);
         let row = table::Row {
             name,
             flags,
@@ -116,7 +120,6 @@ fn job(root: &Path, line: &Line, options: &Options) -> Result<Job> {
 }
 
 /// Describes the numbers that set the size of a run, each by its variable or flag: `seeds: 100`.
-/// The Go tests report their own sizes.
 fn sizes(commands: &[Line], options: &Options) -> Vec<String> {
     let mut sizes = Vec::new();
     for line in commands {
@@ -130,6 +133,17 @@ fn sizes(commands: &[Line], options: &Options) -> Vec<String> {
         }
     }
     sizes
+}
+
+/// The sizes that the Go tests have reported, also if they failed afterwards.
+fn logged_sizes(logs: &Path) -> Result<BTreeSet<String>> {
+    let mut sizes = BTreeSet::new();
+    for log in std::fs::read_dir(logs)? {
+        // `Job` writes these logs as valid UTF-8.
+        let text = std::fs::read_to_string(log?.path())?;
+        sizes.extend(text.lines().filter_map(|line| Some(line.split_once(SIZE)?.1.to_owned())));
+    }
+    Ok(sizes)
 }
 
 fn git(root: &Path, words: &[&str]) -> Result<String> {
@@ -179,8 +193,28 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_run_keeps_the_sizes_of_its_go_tests() {
+        let logs = std::env::temp_dir().join(format!("xtask-prove-{}", std::process::id()));
+        let line = |words| Line {
+            folder: ".",
+            environment: &[],
+            words,
+            fails: false,
+            needs_kubernetes: false,
+        };
+        let commands = [
+            line(&["echo", "    a_test.go:9: scaled size: kills: 100"]),
+            line(&["sh", "-c", r"printf '\377 scaled size: keys: 5\n'; exit 1"]),
+        ];
+        let options = Options::parse(&[]).unwrap();
+        assert!(run_commands(Path::new("."), &commands, &options, &logs).is_err());
+        assert_eq!(Vec::from_iter(logged_sizes(&logs).unwrap()), ["keys: 5", "kills: 100"]);
+        std::fs::remove_dir_all(logs).unwrap();
+    }
+
+    #[test]
     fn names_are_unique() {
-        let names: std::collections::BTreeSet<_> = PROOFS.iter().map(|proof| proof.name).collect();
+        let names: BTreeSet<_> = PROOFS.iter().map(|proof| proof.name).collect();
         assert_eq!(names.len(), PROOFS.len());
     }
 }

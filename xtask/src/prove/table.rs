@@ -64,7 +64,7 @@ impl Row<'_> {
 
     fn line(&self) -> String {
         let command = [&[self.name], self.flags].concat().join(" ");
-        // A failed run has lost the sizes that its Go tests have reported.
+        // A run may fail before its Go tests have reported their sizes.
         let none = if self.passed_tests.is_ok() { "fixed" } else { "unknown" };
         let sizes = if self.sizes.is_empty() { none.to_owned() } else { self.sizes.join(", ") };
         let result = match &self.passed_tests {
