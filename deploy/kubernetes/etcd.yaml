@@ -20,7 +20,7 @@ spec:
   containers:
     - name: etcd
       # Replace the repository. docs/tasks/kubernetes.md explains the tag.
-      image: registry.example/quorate/etcd:v3.7.5-quorate.1.2.0
+      image: registry.example/quorate/etcd:v3.7.5-quorate.1.3.0
       imagePullPolicy: IfNotPresent
       # In the image, `etcd` is a link to the Quorate binary.
       command:
