@@ -4,11 +4,13 @@ package performance
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 	"time"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/clusters"
 	"quorate/compat/internal/measure"
 	"quorate/compat/internal/restarts"
 )
@@ -19,18 +21,25 @@ type restartRound struct {
 	loads []*restarts.Load
 }
 
-// TestMeasureRestartImpact measures what clients notice when the leader is stopped or killed, on both products.
+// TestMeasureRestartImpact measures what clients notice when the leader is stopped or killed, on both products, and
+// on the last release if COMPAT_RELEASED names its binary.
 //
 // Each round has its own cluster. The clusters take turns, so only one is under load at a time, and requests that hang
 // until their timeout do not hold up the test.
 func TestMeasureRestartImpact(t *testing.T) {
 	count := harness.Scaled(t, "rounds", 1, 5)
 	stops := harness.Scaled(t, "stops", 2, 7)
-	var etcd, ours, all []*restartRound
+	mixes := []clusters.Mix{"EEE", "QQQ"}
+	if os.Getenv("COMPAT_RELEASED") != "" {
+		mixes = append(mixes, "RRR")
+	}
+	var all []*restartRound
+	rounds := map[clusters.Mix][]*restartRound{}
 	for range count {
-		pair := []*restartRound{
-			{Cluster: restarts.Launch(t, "EEE", 0)}, {Cluster: restarts.Launch(t, "QQQ", 0)}}
-		etcd, ours, all = append(etcd, pair[0]), append(ours, pair[1]), append(all, pair...)
+		for _, mix := range mixes {
+			round := &restartRound{Cluster: restarts.Launch(t, mix, 0)}
+			rounds[mix], all = append(rounds[mix], round), append(all, round)
+		}
 	}
 
 	t.Logf("evidence: | signal | server | failed requests in %d stops | pause of writes, median ms | "+
@@ -38,14 +47,16 @@ func TestMeasureRestartImpact(t *testing.T) {
 	t.Log("evidence: |---|---|---|---|---|")
 	for _, signal := range []string{"SIGTERM", "SIGKILL"} {
 		restartInTurn(t, all, stops*len(all), signal == "SIGKILL")
-		t.Logf("evidence: | %s | etcd | %s |", signal, restartRow(takeResults(etcd)))
-		results := takeResults(ours)
-		t.Logf("evidence: | %s | quorate | %s |", signal, restartRow(results))
-		if signal == "SIGTERM" {
-			sumUp(slices.Concat(results...)).ExpectNoFailures(t)
+		for _, mix := range mixes {
+			results := takeResults(rounds[mix])
+			t.Logf("evidence: | %s | %s | %s |", signal, mix.Kinds()[0], restartRow(results))
+			if signal == "SIGTERM" && mix == "QQQ" {
+				sumUp(slices.Concat(results...)).ExpectNoFailures(t)
+			}
 		}
 	}
 
+	ours := rounds["QQQ"]
 	planned := harness.Scaled(t, "planned stops", 2, 100)
 	restartInTurn(t, ours, planned, false)
 	total := sumUp(slices.Concat(takeResults(ours)...))

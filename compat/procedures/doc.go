@@ -6,13 +6,13 @@
 //
 // If etcd ends with one serving cluster that has the keys, so must Quorate, with as many members. Quorate never has more
 // serving sides, except for one good cluster where etcd has none. Rules on the steps name the kinds that may end worse. With
-// --auto-join, the reference is Quorate 1.2 instead of etcd. A reference may run again. A second side or a missing key on
-// Quorate is final. A run that only has too few serving members is reported, and passes if two more runs both pass.
+// --auto-join, the reference is the last release instead of etcd. A reference may run again. A second side or a missing key
+// on Quorate is final. A run that only has too few serving members is reported, and passes if two more runs both pass.
 //
 // TestChosenProcedures checks the procedures in testdata against their stored ends. TestDrawnProcedures needs the build tag
-// soak, and compares up to 500 procedures from COMPAT_SEED on, or else the files in COMPAT_REPLAY. It builds 1.2 from
-// git, unless COMPAT_BASELINE names a binary. A failure prints the steps, and keeps the logs. Store the steps instead of the
-// seed, because every change of the generator renumbers the seeds.
+// soak, and compares up to 500 procedures from COMPAT_SEED on, or else the files in COMPAT_REPLAY. It builds the last
+// release from git, unless COMPAT_RELEASED names a binary. A failure prints the steps, and keeps the logs. Store the steps
+// instead of the seed, because every change of the generator renumbers the seeds.
 //
 //	step_test.go       the steps, and their text
 //	draw_test.go       draws a procedure, with the orders in which machines are handled

@@ -16,11 +16,6 @@ import (
 	"quorate/compat/internal/expect"
 )
 
-// baselineCommit is Quorate 1.2.0, the reference for the runs with --auto-join.
-const baselineCommit = "6df79263"
-
-var baseline = sync.OnceValues(func() (string, error) { return harness.BinaryOf(baselineCommit, "COMPAT_BASELINE") })
-
 // An end can depend on a race, such as which member leads when another returns with an older log.
 const (
 	referenceRunsMax = 8 // before a difference counts
@@ -111,7 +106,8 @@ func compareAll(t *testing.T, p procedure) (outcomes []string) {
 	logs, ours := logDir(t), quorate(t)
 	expect.Succeeds(t)(nil, os.WriteFile(filepath.Join(logs, "steps.txt"), []byte(p.String()), 0o644))
 	plain := comparison{t: t, procedure: p, logs: logs, reference: etcd(t)}
-	joining := comparison{t: t, procedure: p, logs: logs, reference: autoJoin("1.2", expect.ResultOf(baseline())(t))}
+	released := autoJoin(harness.Released.String(), expect.ResultOf(harness.ReleasedBinary())(t))
+	joining := comparison{t: t, procedure: p, logs: logs, reference: released}
 	if plain.referenceEnd(0).isGood() {
 		outcomes = append(outcomes, "On etcd, %d ended with one cluster that has the keys")
 	}

@@ -502,8 +502,8 @@ pub(super) const PROOFS: &[Proof] = &[
                 time, both in place and by adding new members. The application notices only \
                 delays. Both builds can lead a mixed cluster and send each other snapshots, with \
                 equal HashKV. A cluster with users, TLS, a backup, a replica and --auto-join is \
-                upgraded under load, also after a restore or --force-new-cluster. Clusters of 1.0 \
-                and 0.2 can be upgraded too.",
+                upgraded under load, also after a restore or --force-new-cluster. Clusters of 1.1, \
+                1.0 and 0.2 can be upgraded too.",
         commands: &[
             BUILD,
             // The tests build these releases from git.
@@ -516,6 +516,10 @@ pub(super) const PROOFS: &[Proof] = &[
                 &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
             ),
             long!("^(TestUpgradeWithReplica|TestUpgradeOf.*)$", &[]),
+            long!(
+                "^TestUpgradeWithReplica$",
+                &[("COMPAT_RELEASED_COMMIT", "1381e69e"), ("COMPAT_RELEASED", "")]
+            ),
             // Release 1.0 is the last that forgets its tokens, as etcd does.
             compat!(
                 "^TestTokensLastBesideOtherProducts$",
@@ -733,7 +737,7 @@ pub(super) const PROOFS: &[Proof] = &[
         name: "procedures",
         claim: "An operator's procedures, drawn at random, end as well on Quorate as on etcd, \
                 except where a named rule on their steps says otherwise. With --auto-join, they \
-                end as well as on Quorate 1.2. The stored procedures reach their stored ends.",
+                end as well as on the last release. The stored procedures reach their stored ends.",
         commands: &[
             BUILD,
             line(
