@@ -1,4 +1,4 @@
-//! `cargo xtask qualify`: runs the proofs on which the guarantees and the README's chart rely.
+//! `cargo xtask qualify`: runs the proofs on which the guarantees and the README's figures rely.
 //!
 //! *Invariants.* The [`table`](super::table) is the only state, so an interrupted run continues
 //! with the first proof that has no result. A proof that has failed is not repeated until the
@@ -12,11 +12,9 @@ use super::table::{PAGE, Recorded};
 use super::{git, has_changes};
 use crate::job::Job;
 
-/// Quorate 1.2.0, beside which the measurements and the procedures run.
+/// Quorate 1.2.0, from which clusters are upgraded, and beside which the measurements and the
+/// procedures run.
 const LAST_RELEASE: &str = "6df79263";
-
-/// The toolchain of that release. Its `cargo xtask dist` does not work with ours.
-const LAST_RELEASE_RUST: &str = "1.95.0";
 
 /// The proofs, each with its percentage of the full size. Those of safety come first.
 const PARTS: &[(&str, u32)] = &[
@@ -41,6 +39,7 @@ const PARTS: &[(&str, u32)] = &[
     ("continuous-backup", 1),
     ("etcd-suites", 100),
     ("kubernetes-storage", 100),
+    ("kubernetes-integration", 100),
     ("procedures", 100),
     ("examples", 30),
     ("macos", 100),
@@ -108,7 +107,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
             let job = Job::cargo(&Vec::from_iter(
                 ["xtask", "prove"].into_iter().chain(command.split(' ')),
             ));
-            let job = job.env("COMPAT_BEFORE", &released).env("COMPAT_BASELINE", &released);
+            let job = job.env("COMPAT_BEFORE", &released).env("COMPAT_RELEASED", &released);
             // A failure is in the table, and the other proofs still run.
             let _in_the_table = job.run(root);
         }
@@ -129,8 +128,8 @@ fn last_release(root: &Path) -> Result<PathBuf> {
         git(root, &["archive", "--output", &format!("{}.tar", source.display()), LAST_RELEASE])?;
         Job::new("tar", &["--extract", "--file", &format!("../{LAST_RELEASE}.tar")])
             .run(&source)?;
-        let words = ["run", "--install", LAST_RELEASE_RUST, "cargo", "xtask", "dist"];
-        Job::new("rustup", &words).run(&source)?;
+        // The variable would replace the toolchain that the release pins with ours.
+        Job::new("env", &["-u", "RUSTUP_TOOLCHAIN", "cargo", "xtask", "dist"]).run(&source)?;
         std::fs::rename(source.join("target/dist/quorate"), &binary)?;
     }
     Ok(binary)
@@ -158,6 +157,11 @@ mod tests {
             );
         }
         assert_eq!(accepted.result(None), None);
+    }
+
+    #[test]
+    fn the_go_tests_have_the_same_last_release() {
+        assert!(include_str!("../../../compat/harness/released.go").contains(LAST_RELEASE));
     }
 
     #[test]
