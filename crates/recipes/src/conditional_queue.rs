@@ -10,7 +10,7 @@
 
 use proto::etcdserverpb as pb;
 
-use crate::consumer::{Consumer, Element, Order};
+use crate::consumer::Element;
 use crate::entry::retry_while_alive;
 use crate::error::{Error, Result};
 use crate::queue::Queue;
@@ -38,9 +38,6 @@ pub enum Release {
 pub struct ConditionalQueue {
     session: Session,
     queue: Queue,
-    consumer: Consumer,
-    /// The key prefix of waiting elements.
-    prefix: String,
     /// The key whose mod revision is the revision of the last release.
     released: String,
     condition: Release,
@@ -62,8 +59,6 @@ impl ConditionalQueue {
             _ => Ok(ConditionalQueue {
                 session: session.clone(),
                 queue: Queue::new(session, name),
-                consumer: Consumer::new(session, name, Order::Age),
-                prefix,
                 released: format!("__{name}/released"),
                 condition,
             }),
@@ -104,7 +99,7 @@ impl ConditionalQueue {
             let (released, now) = self.session.client().first(one(&self.released)).await?;
             let released_at = released.map_or(0, |kv| kv.mod_revision);
             if released_at > 0
-                && let Some(element) = self.consumer.try_take_up_to(released_at).await?
+                && let Some(element) = self.queue.consumer.try_take_up_to(released_at).await?
             {
                 return Ok(Ok(element));
             }
@@ -123,7 +118,7 @@ impl ConditionalQueue {
             limit: i64::try_from(needed).unwrap_or(i64::MAX),
             min_mod_revision: released_at + 1,
             keys_only: true,
-            ..under(self.prefix.as_bytes())
+            ..under(self.queue.consumer.prefix.as_bytes())
         };
         if client.range(&held_back).await?.kvs.len() < needed {
             return Ok(None);
@@ -151,7 +146,7 @@ impl ConditionalQueue {
             None => std::future::pending().await,
         };
         tokio::select! {
-            added = self.consumer.wait_for_element(from) => added,
+            added = self.queue.consumer.wait_for_element(from) => added,
             released = change_of(Some(&self.released)) => released,
             changed = change_of(self.condition_key()) => changed,
         }

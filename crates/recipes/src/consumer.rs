@@ -48,9 +48,9 @@ pub(crate) enum Order {
 /// The consumers' side of a queue.
 #[derive(Clone)]
 pub(crate) struct Consumer {
-    session: Session,
+    pub(crate) session: Session,
     /// The key prefix of waiting elements.
-    prefix: String,
+    pub(crate) prefix: String,
     taken: String,
     held: String,
     order: Order,

@@ -33,8 +33,8 @@ pub(crate) struct Entry {
     /// The create revision of the key.
     revision: i64,
     /// The session-local reservation of the key, which is released after the key is deleted.
+    /// `None` once the key no longer needs to be deleted on drop.
     name: Option<Name>,
-    is_deleted: bool,
 }
 
 /// A fencing token: proof of holding a lock, a leadership or a queue element.
@@ -121,7 +121,7 @@ impl Entry {
                     break own.create_revision;
                 }
             };
-            Ok(Some(Entry { session, key, revision, name: Some(name), is_deleted: false }))
+            Ok(Some(Entry { session, key, revision, name: Some(name) }))
         })
         .await
     }
@@ -137,14 +137,14 @@ impl Entry {
                 retry_while_alive(&session, || session.client().first(one(&key))).await?;
             let there = there.filter(|kv| kv.lease == session.lease()).ok_or(Error::Lost)?;
             let (revision, name) = (there.create_revision, Some(name));
-            Ok(Entry { session, key, revision, name, is_deleted: false })
+            Ok(Entry { session, key, revision, name })
         })
         .await
     }
 
     /// Drops the entry without deleting its key, which a transaction has already deleted.
     pub(crate) fn forget(mut self) {
-        self.is_deleted = true;
+        self.name = None;
     }
 
     pub(crate) fn token(&self) -> Token {
@@ -178,7 +178,6 @@ impl Entry {
 
     /// Deletes the key. The deletion completes even if the caller is cancelled.
     pub(crate) async fn leave(mut self) -> Result<()> {
-        self.is_deleted = true;
         let (session, token, name) = (self.session.clone(), self.token(), self.name.take());
         run_to_completion(delete(session, token, name)).await
     }
@@ -186,7 +185,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        if self.is_deleted {
+        if self.name.is_none() {
             return;
         }
         // The dropping thread may have no runtime of its own.

@@ -1,5 +1,7 @@
 //! The errors of all recipes.
 
+use std::iter::successors;
+
 use proto::Rejected;
 use rpc::status::{ETCD_PREFIX, OUTDATED_TOKEN};
 use tonic::{Code, ConnectError, Status};
@@ -74,14 +76,8 @@ impl FailureKind {
 
 /// Whether the request failed because no connection could be opened.
 fn never_connected(status: &Status) -> bool {
-    let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(status);
-    while let Some(error) = cause {
-        if error.is::<ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    let first: &(dyn std::error::Error + 'static) = status;
+    successors(Some(first), |error| (*error).source()).any(|error| error.is::<ConnectError>())
 }
 
 impl Error {

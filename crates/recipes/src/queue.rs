@@ -17,34 +17,29 @@ use crate::txn::{Condition, under};
 /// A first-in, first-out queue.
 #[derive(Clone)]
 pub struct Queue {
-    session: Session,
-    name: String,
-    consumer: Consumer,
+    pub(crate) consumer: Consumer,
 }
 
 /// A queue that returns the lowest priority number first, and equal priorities oldest first.
 #[derive(Clone)]
 pub struct PriorityQueue {
-    session: Session,
-    name: String,
     consumer: Consumer,
 }
 
 impl Queue {
     /// Creates a handle for the queue with this name.
     pub fn new(session: &Session, name: &str) -> Queue {
-        let consumer = Consumer::new(session, name, Order::Age);
-        Queue { session: session.clone(), name: name.to_owned(), consumer }
+        Queue { consumer: Consumer::new(session, name, Order::Age) }
     }
 
     /// Appends an element to the queue, exactly once.
     pub async fn put(&self, value: impl AsRef<[u8]>) -> Result<()> {
         loop {
-            let key = format!("{}/{}", self.name, now_nanos());
+            let key = format!("{}{}", self.consumer.prefix, now_nanos());
             let txn = self.consumer.begin_put(value.as_ref());
             let txn = txn.when(Condition::absent(&key)).put(&key, &value);
             // Retry if another process used the same timestamp.
-            if self.session.write(txn).await?.succeeded {
+            if self.consumer.session.write(txn).await?.succeeded {
                 return Ok(());
             }
         }
@@ -64,13 +59,12 @@ impl Queue {
 impl PriorityQueue {
     /// Creates a handle for the queue with this name.
     pub fn new(session: &Session, name: &str) -> PriorityQueue {
-        let consumer = Consumer::new(session, name, Order::Key);
-        PriorityQueue { session: session.clone(), name: name.to_owned(), consumer }
+        PriorityQueue { consumer: Consumer::new(session, name, Order::Key) }
     }
 
     /// Adds an element exactly once. It goes behind all elements with an equal or lower `priority`.
     pub async fn put(&self, value: impl AsRef<[u8]>, priority: u16) -> Result<()> {
-        let prefix = format!("{}/{priority:05}", self.name);
+        let prefix = format!("{}{priority:05}", self.consumer.prefix);
         // Every put writes this key, so that concurrent puts cannot get the same sequence number.
         let last_put = format!("__{prefix}");
         for _ in 0..limits::CONFLICTS_MAX {
@@ -80,7 +74,7 @@ impl PriorityQueue {
                 keys_only: true,
                 ..under(prefix.as_bytes())
             };
-            let (last, now) = self.session.client().first(last).await?;
+            let (last, now) = self.consumer.session.client().first(last).await?;
             let number = last.map_or(Ok(0), |kv| next_number(&kv.key))?;
             let txn = self
                 .consumer
@@ -88,7 +82,7 @@ impl PriorityQueue {
                 .when(Condition::unchanged_since(&last_put, now + 1))
                 .put(&last_put, "")
                 .put(format!("{prefix}/{number:016}"), &value);
-            if self.session.write(txn).await?.succeeded {
+            if self.consumer.session.write(txn).await?.succeeded {
                 return Ok(());
             }
         }

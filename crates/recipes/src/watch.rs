@@ -122,10 +122,8 @@ impl Changes {
             other => Status::unavailable(other.to_string()),
         })?;
         let opened = rpc.streaming(&rpc::watch::WATCH, requests);
-        match timeout(limits::ATTEMPT_MAX, opened).await {
-            Ok(opened) => opened,
-            Err(_) => Err(Status::deadline_exceeded("opening the watch stream timed out")),
-        }
+        let opened = timeout(limits::ATTEMPT_MAX, opened).await;
+        opened.map_err(|_| Status::deadline_exceeded("opening the watch stream timed out"))?
     }
 }
 
