@@ -3,9 +3,7 @@
 //! *Invariants.* A [`Location`] contains no credential, and a [`LocationError`] repeats no part of
 //! the input that could be one.
 
-use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::str::FromStr;
 
 use base::percent;
 
@@ -49,7 +47,6 @@ pub(crate) struct Options {
 /// Where a backup is stored: a bucket and a prefix in an object store, or a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
-    text: String,
     /// `None` for a directory.
     pub(crate) service: Option<Service>,
     /// Empty for a directory.
@@ -91,8 +88,7 @@ impl Location {
     /// Takes the location for a single object. Returns the location above it, and its name there.
     pub fn split_name(&self) -> (Self, &str) {
         let (above, name) = self.prefix.rsplit_once('/').unwrap_or(("", &self.prefix));
-        let above = Self { prefix: above.to_owned(), ..self.clone() };
-        (Self { text: above.identity(), ..above }, name)
+        (Self { prefix: above.to_owned(), ..self.clone() }, name)
     }
 
     /// The scheme, the bucket and the normalized prefix, without options.
@@ -103,20 +99,6 @@ impl Location {
             Some(service) if prefix.is_empty() => format!("{}://{bucket}", service.scheme()),
             Some(service) => format!("{}://{bucket}/{prefix}", service.scheme()),
         }
-    }
-}
-
-impl FromStr for Location {
-    type Err = LocationError;
-
-    fn from_str(text: &str) -> Result<Self, LocationError> {
-        Self::parse(text)
-    }
-}
-
-impl fmt::Display for Location {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 
@@ -133,7 +115,7 @@ fn parse(text: &str) -> Result<Location, String> {
         "s3" => Service::S3,
         "gs" => Service::Google,
         "az" => Service::Azure,
-        "file" => return parse_directory(text, rest, query),
+        "file" => return parse_directory(rest, query),
         "http" | "https" => {
             return Err("an HTTP URL names no bucket; write s3://BUCKET/PREFIX?endpoint=URL".into());
         }
@@ -155,11 +137,10 @@ fn parse(text: &str) -> Result<Location, String> {
         return Err("the prefix contains `..`; write the full prefix".to_owned());
     }
     let options = parse_options(service, query)?;
-    let (text, bucket) = (text.to_owned(), bucket.to_owned());
-    Ok(Location { text, service: Some(service), bucket, prefix, options })
+    Ok(Location { service: Some(service), bucket: bucket.to_owned(), prefix, options })
 }
 
-fn parse_directory(text: &str, rest: &str, query: &str) -> Result<Location, String> {
+fn parse_directory(rest: &str, query: &str) -> Result<Location, String> {
     if !query.is_empty() {
         return Err("file:// has no options; write a `?` in the path as %3F".to_owned());
     }
@@ -179,8 +160,8 @@ fn parse_directory(text: &str, rest: &str, query: &str) -> Result<Location, Stri
             );
         }
     };
-    let (text, prefix) = (text.to_owned(), normalize(&path));
-    Ok(Location { text, service: None, bucket: String::new(), prefix, options: Options::default() })
+    let prefix = normalize(&path);
+    Ok(Location { service: None, bucket: String::new(), prefix, options: Options::default() })
 }
 
 fn decode(text: &str) -> Result<String, String> {

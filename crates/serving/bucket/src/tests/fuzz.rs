@@ -17,11 +17,10 @@ fn an_accepted_location_is_usable() {
         let sample = u.choose(&samples)?;
         let parsed = Location::parse(&mutate_text(u, sample)?);
         if let Ok(location) = &parsed {
-            assert_eq!(Location::parse(&location.to_string()).as_ref(), Ok(location));
             let is_directory = location.service.is_none();
-            assert!(is_directory || Path::parse(&location.prefix).is_ok(), "{location}");
+            assert!(is_directory || Path::parse(&location.prefix).is_ok(), "{location:?}");
             let endpoint = location.options.endpoint.as_deref();
-            assert!(endpoint.is_none_or(|url| url.parse::<http::Uri>().is_ok()), "{location}");
+            assert!(endpoint.is_none_or(|url| url.parse::<http::Uri>().is_ok()), "{location:?}");
         }
         Ok(Verdict::of(&parsed))
     });

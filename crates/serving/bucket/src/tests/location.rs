@@ -17,7 +17,6 @@ fn equal_places_have_one_identity() {
     ] {
         let location = Location::parse(text).unwrap();
         assert_eq!(location.identity(), identity);
-        assert_eq!(Location::parse(&location.to_string()), Ok(location));
     }
 }
 
