@@ -68,6 +68,19 @@ pub(crate) fn age(time: Duration) -> String {
     }
 }
 
+/// Makes a text that was worded for the log printable, without a final period. A shell comment
+/// would have its backticks escaped.
+pub(crate) fn printable(text: &str) -> String {
+    safe(&text.trim_end_matches('.').replace('`', "\""))
+}
+
+/// Makes a printable sentence from advice that was worded for the log.
+pub(crate) fn sentence(text: &str) -> String {
+    let mut text = printable(text);
+    text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+    text + "."
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,7 +10,7 @@ use crate::check::Severity::{Advice, Warning};
 use crate::check::{Outcome, fail, group, pass_if_all};
 use crate::metrics::{HISTORY_REPORTS, samples};
 use crate::remedy::Remedy;
-use crate::text::{names, safe};
+use crate::text::{names, printable, safe, sentence};
 use crate::{Observed, Summary};
 
 /// The kind of a finding about a running member of another history.
@@ -82,25 +82,20 @@ fn describe(reports: &[(HistoryReport, &Observed)]) -> Outcome {
         }
         _ => (OTHER_HISTORY, format!("A witness of {who} knows another cluster.")),
     };
-    let texts = group(reports.iter().map(|(it, member)| (&it.finding, *member)));
-    let line = |(text, all): &(&String, Vec<_>)| format!("{}: {}", names(all), sentence(text));
-    let mut evidence = Vec::from_iter(texts.iter().map(line));
+    let (mut evidence, remedy) = evidence_and_remedy(reports);
     if !reports[0].0.finding.contains(subject) {
         evidence.push(format!("This concerns {}.", safe(subject)));
     }
-    let steps = group(reports.iter().map(|(it, _)| (&it.remedy, ())));
-    let remedy = steps.iter().fold(Remedy::default(), |remedy, (text, _)| {
-        let mut step = sentence(text);
-        step.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
-        remedy.step(&step)
-    });
     fail(if *is_advice { Advice } else { Warning }, kind, summary, evidence, remedy)
 }
 
-/// Makes a printable sentence from a text that was worded for the log. A shell comment would have
-/// its backticks escaped.
-pub(super) fn sentence(text: &str) -> String {
-    format!("{}.", safe(&text.trim_end_matches('.').replace('`', "\"")))
+/// A line for each distinct finding in `reports`, and a step for each distinct remedy.
+pub(super) fn evidence_and_remedy(reports: &[(HistoryReport, &Observed)]) -> (Vec<String>, Remedy) {
+    let texts = group(reports.iter().map(|(it, member)| (&it.finding, *member)));
+    let evidence = texts.iter().map(|(text, all)| format!("{}: {}.", names(all), printable(text)));
+    let steps = group(reports.iter().map(|(it, _)| (&it.remedy, ())));
+    let steps = steps.iter().map(|(text, _)| sentence(text));
+    (evidence.collect(), steps.fold(Remedy::default(), |remedy, step| remedy.step(&step)))
 }
 
 #[cfg(test)]

@@ -5,10 +5,9 @@
 
 use proto::quorate::v1::HistoryReport;
 
-use super::history::sentence;
+use super::history::evidence_and_remedy;
 use crate::check::Severity::Warning;
 use crate::check::{Outcome, fail, group};
-use crate::remedy::Remedy;
 use crate::text::names;
 use crate::{Observed, Summary};
 
@@ -27,11 +26,11 @@ pub(super) fn is_reported(cluster: &Summary) -> bool {
 
 /// One outcome for each subject, however many members report it.
 pub(super) fn obstacles(cluster: &Summary) -> Vec<Outcome> {
-    let subjects = group(all(cluster).map(|it| (it.0.subject.as_str(), it)));
+    let subjects = group(all(cluster).map(|(it, member)| (&it.subject, (it.clone(), member))));
     subjects.iter().map(|(subject, reports)| describe(subject, reports)).collect()
 }
 
-fn describe(subject: &str, reports: &[(&HistoryReport, &Observed)]) -> Outcome {
+fn describe(subject: &str, reports: &[(HistoryReport, &Observed)]) -> Outcome {
     let who = names(&Vec::from_iter(reports.iter().map(|(_, member)| *member)));
     let (kind, summary) = match subject {
         "list" => ("rejoin", format!("After the loss of a disk, {who} could not rejoin.")),
@@ -40,14 +39,7 @@ fn describe(subject: &str, reports: &[(&HistoryReport, &Observed)]) -> Outcome {
         "backup" => ("backup-ended", "No member continues the continuous backup.".to_owned()),
         _ => ("next-settings", format!("The next start of {who} would fail.")),
     };
-    let texts = group(reports.iter().map(|(it, member)| (&it.finding, *member)));
-    let evidence = texts.iter().map(|(text, all)| format!("{}: {}", names(all), sentence(text)));
-    let steps = group(reports.iter().map(|(it, _)| (&it.remedy, ())));
-    let remedy = steps.iter().fold(Remedy::default(), |remedy, (text, _)| {
-        let mut step = sentence(text);
-        step.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
-        remedy.step(&step)
-    });
+    let (evidence, remedy) = evidence_and_remedy(reports);
     fail(Warning, kind, summary, evidence, remedy)
 }
 

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use super::links::LOSSES_MAX;
 use super::{Item, Rank};
+use crate::check::Problem;
+use crate::check::Severity::Advice;
 use crate::metrics::{FAILED_CALLS, FAILURES, HANDLED, STARTED, samples};
+use crate::remedy::Remedy;
 use crate::text::{age, names, safe};
 use crate::{Observed, Summary};
 
@@ -30,16 +33,11 @@ pub(super) fn describe(cluster: &Summary) -> Option<Item> {
     }
     let step = "Counters have neither times nor causes. Run doctor again to see whether they grow, \
                 and search the member's log for warnings.";
-    (!members.is_empty()).then(|| Item {
-        rank,
-        kind: "recent-counters",
-        summary: format!("The counters of {} show failures or delays.", names(&members)),
-        cause: evidence[0].clone(),
-        evidence,
-        steps: vec![step.to_owned()],
-        topic: if rank == Rank::Rejection { "failed-calls" } else { "recent-counters" },
-        members: members.iter().map(|it| it.member.id).collect(),
-    })
+    let kind = "recent-counters";
+    let topic = if rank == Rank::Rejection { "failed-calls" } else { kind };
+    let summary = format!("The counters of {} show failures or delays.", names(&members));
+    let problem = Problem::new(Advice, kind, summary, evidence, Remedy::new(step)).about(&members);
+    (!members.is_empty()).then_some(Item { rank, problem: Problem { topic, ..problem } })
 }
 
 fn failed_calls(member: &Observed) -> Vec<String> {

@@ -7,7 +7,10 @@ use proto::quorate::v1::Trouble;
 use super::line::ago;
 use super::{Item, RECENT_MS, Rank};
 use crate::Observed;
+use crate::check::Problem;
+use crate::check::Severity::Advice;
 use crate::metrics::{COMMIT, Page, WAL_SYNC};
+use crate::remedy::Remedy;
 use crate::text::age;
 
 /// An operation that takes this long has stalled. It is the default election timeout.
@@ -29,16 +32,9 @@ pub(super) fn describe(member: &Observed) -> Option<Item> {
     let what = if rank == Rank::SlowDisk { "slow syncs" } else { "stalls" };
     let step = "Look for other programs, snapshots or throttling on its volume at these times, and \
                 read the kernel's log. If it recurs, move the data to a faster disk of its own.";
-    Some(Item {
-        rank,
-        kind: "recent-disk",
-        summary: format!("The disk of {} has had {what}.", member.name()),
-        cause: evidence.first().cloned().unwrap_or_default(),
-        evidence,
-        steps: vec![step.to_owned()],
-        topic: "recent-disk",
-        members: vec![member.member.id],
-    })
+    let summary = format!("The disk of {} has had {what}.", member.name());
+    let problem = Problem::new(Advice, "recent-disk", summary, evidence, Remedy::new(step));
+    Some(Item { rank, problem: problem.about(&[member]) })
 }
 
 /// Describes log syncs that are regularly slow, between the two readings or else since the start.

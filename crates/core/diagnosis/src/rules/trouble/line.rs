@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::quorate::v1::LoggedLine;
 
-use crate::text::{age, safe};
+use crate::text::{age, printable, safe, sentence};
 use crate::{Observed, Summary};
 
 /// What a line is evidence of.
@@ -189,9 +189,7 @@ impl<'a> Line<'a> {
 
     /// The line's own advice, as a sentence.
     pub(super) fn remedy(&self) -> Option<String> {
-        let mut text = printable(self.field("remedy")?);
-        text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
-        Some(text + ".")
+        self.field("remedy").map(sentence)
     }
 
     /// Who has logged the line how often and when, and its newest fields.
@@ -217,11 +215,6 @@ impl<'a> Line<'a> {
         }
         text
     }
-}
-
-/// A shell comment would have its backticks escaped.
-fn printable(text: &str) -> String {
-    safe(&text.trim_end_matches('.').replace('`', "\""))
 }
 
 pub(super) fn ago(age_ms: i64) -> String {

@@ -2,8 +2,10 @@
 
 use super::line::{Line, ago};
 use super::{Item, Rank, loggers};
-use crate::check::group;
+use crate::check::Severity::Advice;
+use crate::check::{Problem, group};
 use crate::metrics::STARTED;
+use crate::remedy::Remedy;
 use crate::text::safe;
 use crate::{Condition, Observed, Silence, Summary};
 
@@ -133,6 +135,6 @@ fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<L
     let is_unwell = |it: &&Observed| cluster.condition(it) != Condition::Healthy;
     let unwell = peer.into_iter().chain(lines.iter().map(|it| it.member)).find(is_unwell);
     let members = Vec::from_iter(unwell.or(peer).map(|it| it.member.id));
-    let (kind, steps) = ("recent-link", vec![step.to_owned()]);
-    Item { rank, kind, summary, evidence, steps, cause: best.gist(), topic: kind, members }
+    let problem = Problem::new(Advice, "recent-link", summary, evidence, Remedy::new(step));
+    Item { rank, problem: Problem { cause: best.gist(), members, ..problem } }
 }

@@ -3,8 +3,10 @@
 use super::line::{Class, Line, THROTTLED};
 use super::{Item, Rank, links, loggers};
 use crate::Summary;
-use crate::check::group;
+use crate::check::Severity::Advice;
+use crate::check::{Problem, group};
 use crate::incident::{EXITED, PAUSED, PEER_REFUSING, PEER_REJECTED, STARVED};
+use crate::remedy::Remedy;
 
 /// The different remedies that one finding shows.
 const STEPS_MAX: usize = 3;
@@ -57,7 +59,8 @@ pub(super) fn describe(
         if steps.is_empty() {
             steps.push(fallback.to_owned());
         }
-        let evidence = lines.iter().map(|it| it.evidence(cluster, message.is_none())).collect();
+        let remedy = steps.iter().fold(Remedy::default(), |remedy, text| remedy.step(text));
+        let evidence = lines.iter().map(|it| it.evidence(cluster, message.is_none()));
         let (rank, topic) = match message.as_deref().unwrap_or("") {
             THROTTLED if !is_starved => (Rank::SlowDisk, THROTTLED),
             THROTTLED if rank == Rank::Cause => (Rank::Starved, STARVED),
@@ -81,7 +84,8 @@ pub(super) fn describe(
             Some(_) => lines[0].gist(),
             None => format!("The latest line: {}.", lines[0].message()),
         };
-        Item { rank, kind, summary, evidence, steps, cause, topic, members }
+        let problem = Problem::new(Advice, kind, summary, evidence, remedy);
+        Item { rank, problem: Problem { cause, topic, members, ..problem } }
     };
     groups.into_iter().map(item).collect()
 }

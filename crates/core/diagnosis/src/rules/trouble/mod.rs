@@ -26,9 +26,7 @@ use proto::quorate::v1::Trouble;
 
 pub use self::line::THROTTLED;
 use self::line::{Class, Line};
-use crate::check::Severity::Advice;
 use crate::check::{NotChecked, Outcome, Problem, group, pass_if_all};
-use crate::remedy::Remedy;
 use crate::text::{names, safe};
 use crate::{Condition, Observed, Silence, Summary};
 
@@ -65,14 +63,7 @@ impl Rank {
 /// A finding before it is ranked.
 struct Item {
     rank: Rank,
-    kind: &'static str,
-    summary: String,
-    evidence: Vec<String>,
-    steps: Vec<String>,
-    /// See the fields of [`Problem`].
-    cause: String,
-    topic: &'static str,
-    members: Vec<u64>,
+    problem: Problem,
 }
 
 /// The contents of a member's record.
@@ -123,7 +114,7 @@ fn analyse(cluster: &Summary) -> (Vec<Item>, Vec<String>) {
     items.sort_by_key(|it| it.rank);
 
     let surplus = items.split_off(items.len().min(FINDINGS_MAX));
-    let mut notes = Vec::from_iter(surplus.into_iter().map(|it| it.summary));
+    let mut notes = Vec::from_iter(surplus.into_iter().map(|it| it.problem.summary));
     if !explained.is_empty() {
         let peers = explained.join(", ");
         notes.push(format!("Lost connections to {peers}, which a start or a removal explains."));
@@ -145,14 +136,13 @@ fn loggers<'a>(lines: impl IntoIterator<Item = &'a Line<'a>>) -> String {
 
 /// One outcome for each finding, and one for the records that could not be seen.
 pub(super) fn recent(cluster: &Summary) -> Vec<Outcome> {
-    let outcome = |Item { rank, kind, summary, mut evidence, steps, cause, topic, members }| {
+    let outcome = |Item { rank, mut problem }| {
+        let evidence = &mut problem.evidence;
         let omitted = evidence.split_off(evidence.len().min(EVIDENCE_MAX)).len();
         evidence.extend((omitted > 0).then(|| format!("Further entries: {omitted}.")));
-        let remedy = steps.iter().fold(Remedy::default(), |remedy, text| remedy.step(text));
         // A member stays down after its exit, however long ago that was.
-        let is_current = rank <= Rank::LostLink || topic == crate::incident::EXITED;
-        let problem = Problem::new(Advice, kind, summary, evidence, remedy);
-        Problem { cause, topic, members, is_current, ..problem }.into()
+        problem.is_current = rank <= Rank::LostLink || problem.topic == crate::incident::EXITED;
+        problem.into()
     };
     analyse(cluster).0.into_iter().map(outcome).chain([pass_if_all(cluster, record)]).collect()
 }
