@@ -209,11 +209,6 @@ impl Timeline {
         positions.windows(2).find(|pair| pair[0].conflicts_with(pair[1])).map(|pair| pair[0].index)
     }
 
-    /// The total size of the bases and the segments.
-    pub fn size(&self) -> u64 {
-        self.ends().map(|end| end.object.size).sum()
-    }
-
     /// The ranges that can be restored, oldest first.
     pub fn ranges(&self) -> Vec<Range> {
         let mut ranges = Vec::<Range>::new();

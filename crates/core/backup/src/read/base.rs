@@ -9,7 +9,7 @@ use storage::disk::Open;
 use store::{Store, StoreOptions};
 
 use super::error::RestoreError;
-use super::{Archive, Scratch, read_error};
+use super::{Scratch, read_error};
 use crate::name::Base;
 use crate::timeline::Listed;
 
@@ -18,17 +18,6 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// The page cache of a restore, which mostly appends.
 const CACHE_BYTES: usize = 16 << 20;
-
-/// Writes the database in `base` to the scratch file, and calls `advance` with each piece's size.
-pub(super) fn download(
-    archive: &Archive,
-    base: &Listed<Base>,
-    scratch: Scratch<'_>,
-    advance: &mut dyn FnMut(u64) -> Result<(), RestoreError>,
-) -> Result<(), RestoreError> {
-    let name = &base.object.name;
-    copy_snapshot(name, archive.open(name, base.parts.is_encrypted)?, scratch, advance).map(drop)
-}
 
 /// Writes the database of the snapshot `name` to the scratch file, in one pass and in bounded
 /// memory. Verifies the snapshot's digest, and returns its first eight bytes.

@@ -1,13 +1,11 @@
 //! The reasons why a backup cannot be restored. Each is one line with the cause and the remedy.
 
-use std::time::Duration;
-
-use base::time::{Timestamp, from_unix};
 use base::{LogIndex, Revision};
 use thiserror::Error;
 
 use super::Candidates;
 use crate::bucket::{BucketError, Cause};
+use crate::choice::format_time;
 use crate::name::{Base, TimelineId};
 use crate::timeline::Gap;
 
@@ -45,8 +43,8 @@ pub enum RestoreError {
     NoBase(TimelineId),
     /// The target is before the oldest base.
     #[error(
-        "the backup does not reach back that far; its oldest moment is {:.3}, revision {}",
-        time(.0.time_ms), .0.revision
+        "the backup does not reach back that far; its oldest moment is {}, revision {}",
+        format_time(.0.time_ms), .0.revision
     )]
     TooEarly(Base),
     /// Several states are possible at the requested time.
@@ -112,9 +110,9 @@ pub enum RestoreError {
     },
     /// The log cannot be read up to the target.
     #[error(
-        "{cause}; everything before that can be restored, up to {:.3} (--revision {revision}, or \
+        "{cause}; everything before that can be restored, up to {} (--revision {revision}, or \
          exactly --index {index})",
-        time(*time_ms)
+        format_time(*time_ms)
     )]
     Stopped {
         /// The error for the missing or damaged object.
@@ -191,8 +189,4 @@ impl RestoreError {
     pub(super) fn local(error: impl ToString) -> Self {
         Self::Local(error.to_string())
     }
-}
-
-fn time(unix_ms: u64) -> Timestamp {
-    from_unix(Duration::from_millis(unix_ms))
 }

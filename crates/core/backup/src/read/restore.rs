@@ -157,12 +157,14 @@ impl Archive {
         };
         run.name_positions();
         if !is_local {
-            bases::download(self, base, scratch, &mut |bytes| run.advance(bytes)).map_err(
-                |error| match error {
-                    RestoreError::Store(error) => RestoreError::UnreadableBase(error),
-                    other => other,
-                },
-            )?;
+            let name = &base.object.name;
+            let copied = self.open(name, base.parts.is_encrypted).and_then(|reader| {
+                bases::copy_snapshot(name, reader, scratch, &mut |bytes| run.advance(bytes))
+            });
+            copied.map_err(|error| match error {
+                RestoreError::Store(error) => RestoreError::UnreadableBase(error),
+                other => other,
+            })?;
         }
         run.prefetch(None);
         let mut replay = Replay::new(&base.parts, bases::open(base, scratch)?, target, hashes)?;
