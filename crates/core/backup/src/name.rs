@@ -29,7 +29,7 @@ pub const WRITERS: &str = "writers";
 const ENCRYPTED: &str = ".age";
 
 /// Identifies one history of one cluster. It is random, because cluster IDs repeat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct TimelineId(pub u64);
 

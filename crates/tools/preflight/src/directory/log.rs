@@ -56,6 +56,5 @@ pub(super) fn read(dir: &DataDir) -> Result<(Member, Option<Census>), String> {
     }
     let members = membership.members().cloned().collect();
     let id = MemberId(metadata.node_id());
-    let (is_running, drops_v2_keys) = (false, false);
-    Ok((Member { id, is_running, cluster_version, members, has_v2_writes, drops_v2_keys }, census))
+    Ok((Member { id, cluster_version, members, has_v2_writes, ..Member::default() }, census))
 }

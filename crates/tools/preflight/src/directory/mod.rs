@@ -37,6 +37,7 @@ const KEEP_OR_DROP_V2: &str = "If the cluster is down, start etcd on this direct
                                keys; see \"v2 keys\" in the migration guide.";
 
 /// What a data directory records about its member and its cluster.
+#[derive(Default)]
 pub(crate) struct Member {
     pub(crate) id: MemberId,
     /// Whether the member is running. [`check`] sets this.

@@ -72,12 +72,5 @@ pub(super) fn run(
     let version = state.cluster_version().as_deref().and_then(Version::parse);
     let cluster_version = version.as_ref().and_then(log::decided);
     let (members, drops_v2_keys) = (state.members(), dropped.is_some());
-    Ok(Member {
-        id,
-        is_running: false,
-        cluster_version,
-        members,
-        has_v2_writes: false,
-        drops_v2_keys,
-    })
+    Ok(Member { id, cluster_version, members, drops_v2_keys, ..Member::default() })
 }

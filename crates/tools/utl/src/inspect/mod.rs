@@ -67,7 +67,7 @@ fn run(call: &Call) -> Outcome {
 
 /// Inspects the file or directory at `at`.
 pub(super) fn inspect(call: &Call, at: &Path) -> Outcome<Report> {
-    let mut report = Report::new(at);
+    let mut report = Report { path: at.to_owned(), ..Report::default() };
     let kind = classify(at, call.values.text("wal-dir"))?;
     let _locks = lock_or_refuse(call, &kind, at)?;
     match kind {

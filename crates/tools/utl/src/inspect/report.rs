@@ -125,10 +125,6 @@ fn hex(ids: &[u64]) -> Vec<String> {
 }
 
 impl Report {
-    pub(super) fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), ..Self::default() }
-    }
-
     /// Adds the log in `dir` to the report. With `only`, just that segment is reported.
     pub(super) fn log(&mut self, dir: &Path, only: Option<&Path>) -> Outcome {
         let mut survey = spinner("Reading the log", || wal::survey(&Real, dir)).map_err(fail)?;

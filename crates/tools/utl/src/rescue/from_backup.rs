@@ -62,14 +62,8 @@ impl Candidate {
         let report = report::Backup {
             location: source.location.clone(),
             timeline: timeline.id,
-            restored: None,
-            joined: Vec::new(),
             highest_revision: timeline.highest_revision().0,
-            damage: Vec::new(),
-            is_history_proven: false,
-            is_used: false,
-            used: None,
-            successors: Vec::new(),
+            ..report::Backup::default()
         };
         let (states, position) = Default::default();
         let history = source.history()?;

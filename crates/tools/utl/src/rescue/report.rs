@@ -46,7 +46,7 @@ pub(super) struct Found {
 }
 
 /// What a backup has yielded.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Backup {
     pub(super) location: String,
     pub(super) timeline: TimelineId,

@@ -40,7 +40,7 @@ pub(crate) fn describe(call: &Call, is_legacy: bool) -> Outcome<String> {
 }
 
 /// The summary of a snapshot.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
     /// The CRC-32C of all bucket names and rows.
     pub(crate) hash: u32,
@@ -56,14 +56,8 @@ pub(crate) struct Status {
 
 /// Reads and validates every row of a database. `file` is the path that errors name.
 pub(crate) fn status(view: &View, file: &Path) -> Outcome<Status> {
-    let mut status = Status {
-        hash: 0,
-        revision: 0,
-        keys: 0,
-        rows: 0,
-        bytes: view.size_bytes(),
-        version: storage_version(view, file)?,
-    };
+    let version = storage_version(view, file)?;
+    let mut status = Status { bytes: view.size_bytes(), version, ..Status::default() };
     let mut keys: HashSet<Vec<u8>> = HashSet::new();
     let progress = Bar::delayed("Checking the rows", 0, Unit::Pieces);
     for bucket in view.buckets().map_err(damage)? {
