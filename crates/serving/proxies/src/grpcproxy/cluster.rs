@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use base::key::prefix_end;
 use bytes::Bytes;
 use grpc::method::Method;
-use grpc::{Source, Status, wire};
-use http::{HeaderMap, Response};
+use grpc::{Status, wire};
+use http::Response;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
@@ -24,11 +24,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::body::Body;
-use super::caller::Caller;
+use super::forward::{self, Call};
 use super::namespace::{NamespacedRequest as _, NamespacedResponse as _};
 use super::settings::Settings;
 use super::watch::follow;
-use super::{Proxy, forward, upstream};
+use super::{Proxy, upstream};
 
 /// The pause before retrying to register this proxy or to read the registered proxies.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -74,15 +74,11 @@ struct Meta {
 pub(super) type Registered = BTreeMap<Bytes, pb::Member>;
 
 /// Serves `MemberList`. With an advertised address, it lists the proxies instead of the members.
-pub(super) async fn list(
-    proxy: &Proxy,
-    mut headers: HeaderMap,
-    body: Source,
-) -> Result<Response<Body>, Status> {
+pub(super) async fn list(proxy: &Proxy, call: Call) -> Result<Response<Body>, Status> {
     if proxy.advertised.is_empty() {
-        return forward::passthrough(proxy, Method::MemberList, headers, body).await;
+        return forward::passthrough(proxy, call).await;
     }
-    let message = forward::messages(&mut headers, body)?.only().await?;
+    let (_, message) = call.only_message().await?;
     let _any: pb::MemberListRequest = wire::decode(&message)?;
     let mut members: Vec<_> = proxy.registered.lock().values().cloned().collect();
     if members.is_empty() {
@@ -191,7 +187,7 @@ async fn read_registered(proxy: &Arc<Proxy>, prefix: &str) -> Result<(), Status>
     found.leave(&proxy.namespace);
     *proxy.registered.lock() = found.kvs.iter().filter_map(entry).collect();
     let next = found.header.unwrap_or_default().revision + 1;
-    let mut watch = follow(proxy, (read.key, read.range_end), &Caller::default(), next);
+    let mut watch = follow(proxy, read.key, read.range_end, next);
     while let Some(events) = watch.next().await? {
         let mut registered = proxy.registered.lock();
         for Event { r#type, kv, .. } in events {

@@ -16,15 +16,41 @@ use super::{Proxy, sender, upstream};
 /// The maximum size of a client's message. etcd's proxy uses the same gRPC default.
 const RECEIVED_BYTES_MAX: usize = 4 << 20;
 
+/// A client's gRPC call whose messages have not been read yet.
+pub(super) struct Call {
+    pub method: Method,
+    pub headers: HeaderMap,
+    pub body: Source,
+}
+
+impl Call {
+    /// Returns the headers for an uncompressed call to a member, and a reader for the messages.
+    pub(super) fn open(self) -> Result<(HeaderMap, Messages), Status> {
+        let Self { mut headers, body, .. } = self;
+        let encoding = Encoding::of(headers.remove("grpc-encoding").as_ref())?;
+        for name in [header::HOST.as_str(), "grpc-accept-encoding", "content-length"] {
+            headers.remove(name);
+        }
+        Ok((headers, Messages::new(body, encoding, RECEIVED_BYTES_MAX)))
+    }
+
+    /// Like [`Self::open`], but reads the single message of a unary or server-streaming call.
+    pub(super) async fn only_message(self) -> Result<(HeaderMap, Bytes), Status> {
+        let kind = self.method.info().kind;
+        let (headers, mut messages) = self.open()?;
+        let message = match kind {
+            Kind::Unary => messages.only().await?,
+            Kind::ServerStream | Kind::BidiStream => messages.only_of_stream().await?,
+        };
+        Ok((headers, message))
+    }
+}
+
 /// Forwards a call with a single request message, without decoding the message.
-pub(super) async fn passthrough(
-    proxy: &Proxy,
-    method: Method,
-    mut headers: HeaderMap,
-    body: Source,
-) -> Result<Response<Body>, Status> {
+pub(super) async fn passthrough(proxy: &Proxy, call: Call) -> Result<Response<Body>, Status> {
+    let method = call.method;
     // Buffer the request, so that it can be resent if a learner rejects it.
-    let message = only_message(method, &mut headers, body).await?;
+    let (headers, message) = call.only_message().await?;
     let responses = proxy.upstream.ask_framed(method, &headers, wire::framed(&message)).await?;
     if upstream::is_long_lived(method) {
         // Relay whole messages, so that a failover never cuts a message in half.
@@ -32,28 +58,6 @@ pub(super) async fn passthrough(
     }
     let (_, rest) = responses.into_rest();
     Ok(grpc::success(Body::Member(None, rest), Encoding::Identity))
-}
-
-/// Reads the single request message of a unary or server-streaming call.
-async fn only_message(
-    method: Method,
-    headers: &mut HeaderMap,
-    body: Source,
-) -> Result<Bytes, Status> {
-    let mut messages = messages(headers, body)?;
-    match method.info().kind {
-        Kind::Unary => messages.only().await,
-        Kind::ServerStream | Kind::BidiStream => messages.only_of_stream().await,
-    }
-}
-
-/// Returns a reader for the client's messages, and adapts `headers` for an uncompressed call.
-pub(super) fn messages(headers: &mut HeaderMap, body: Source) -> Result<Messages, Status> {
-    let encoding = Encoding::of(headers.remove("grpc-encoding").as_ref())?;
-    for name in [header::HOST.as_str(), "grpc-accept-encoding", "content-length"] {
-        headers.remove(name);
-    }
-    Ok(Messages::new(body, encoding, RECEIVED_BYTES_MAX))
 }
 
 /// Builds a successful response that carries one framed message.
@@ -102,22 +106,19 @@ pub(super) fn leave<A: Message + Default + NamespacedResponse>(
 /// Forwards a call, applying the namespace to the request and each response.
 pub(super) async fn namespaced(
     proxy: &Proxy,
-    method: Method,
-    mut headers: HeaderMap,
-    body: Source,
+    call: Call,
     translation: Translation,
 ) -> Result<Response<Body>, Status> {
     if proxy.namespace.is_none() {
-        return passthrough(proxy, method, headers, body).await;
+        return passthrough(proxy, call).await;
     }
-    let message = only_message(method, &mut headers, body).await?;
+    let method = call.method;
+    let (headers, message) = call.only_message().await?;
     let asked = (translation.enter)(&message, &proxy.namespace)?;
     let responses = proxy.upstream.ask_framed(method, &headers, asked).await?;
     if method.info().kind == Kind::Unary {
-        return Ok(unary_response((translation.leave)(
-            &responses.only().await?,
-            &proxy.namespace,
-        )?));
+        let response = (translation.leave)(&responses.only().await?, &proxy.namespace)?;
+        return Ok(unary_response(response));
     }
     let namespace = proxy.namespace.clone();
     Ok(relay(responses, move |framed| (translation.leave)(&framed, &namespace)))

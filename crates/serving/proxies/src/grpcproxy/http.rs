@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grpc::plain::{gzip, response};
-use grpc::{Source, Status, method, wire};
+use grpc::{Source, Status, method};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use node::requests::{Code, Rejected};
-use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest};
+use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use telemetry::profiles;
 use tokio::sync::mpsc;
 
-use super::Proxy;
 use super::upstream::{self, Upstream};
+use super::{Proxy, leader};
 
 /// The timeout of the read in a health check.
 const READ_MAX: Duration = Duration::from_secs(1);
@@ -74,8 +73,7 @@ pub(super) async fn serve(
 
 /// Checks health with a read. A rejection of the caller counts as healthy if there is a leader.
 async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
-    let request =
-        RangeRequest { key: Bytes::from_static(super::leader::KEY), ..RangeRequest::default() };
+    let request = RangeRequest { key: Bytes::from_static(leader::KEY), ..RangeRequest::default() };
     let headers = upstream::headers();
     let asked = upstream.ask::<RangeResponse>(method::Method::Range, &headers, &request);
     let reason = match tokio::time::timeout(READ_MAX, asked).await {
@@ -103,12 +101,9 @@ pub(super) fn rejects_caller(status: &Status) -> bool {
 async fn probe(proxy: &Proxy) -> Result<(), String> {
     let Some(own) = &proxy.own else { return Err("no connection to proxy".to_owned()) };
     read(proxy, own).await?;
-    let create =
-        WatchCreateRequest { key: Bytes::from_static(super::leader::KEY), ..Default::default() };
-    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let created = async {
         let (sender, messages) = mpsc::channel(1);
-        sender.send(wire::frame(&request)).await.ok()?;
+        sender.send(leader::watch_request(0)).await.ok()?;
         let responses =
             own.open_stream(method::Method::Watch, &upstream::headers(), messages).await;
         responses.ok()?.next().await.ok()?

@@ -7,9 +7,9 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use grpc::Status;
 use grpc::method::Method;
 use grpc::wire::{self, Encoding, framed};
-use grpc::{Source, Status};
 use http::{HeaderMap, Response};
 use prost::Message;
 use proto::Shaped;
@@ -22,17 +22,13 @@ use super::Proxy;
 use super::body::Body;
 use super::cache::{Cache, ENTRY_BYTES_MAX, Range};
 use super::caller::Caller;
-use super::forward::{self, messages, unary_response};
+use super::forward::{self, Call, unary_response};
 use super::namespace::{Namespace, NamespacedRequest, NamespacedResponse};
 use super::responses::revision;
 
 /// Serves a `Range` request, from the cache if possible.
-pub(super) async fn range(
-    proxy: &Proxy,
-    mut headers: HeaderMap,
-    body: Source,
-) -> Result<Response<Body>, Status> {
-    let message = messages(&mut headers, body)?.only().await?;
+pub(super) async fn range(proxy: &Proxy, call: Call) -> Result<Response<Body>, Status> {
+    let (headers, message) = call.only_message().await?;
     let mut request: RangeRequest = wire::decode(&message)?;
     let range = Range { key: request.key.clone(), end: request.range_end.clone() };
     let cacheable = request.serializable.then(|| Caller::of(&headers).anonymous()).flatten();
@@ -175,12 +171,11 @@ fn prepare<Q: Shaped + NamespacedRequest + Write>(
 /// Serves a `Put`, a `DeleteRange` or a `Txn`, including a read-only `Txn`.
 pub(super) async fn write(
     proxy: &Proxy,
-    method: Method,
-    mut headers: HeaderMap,
-    body: Source,
+    call: Call,
     kind: WriteKind,
 ) -> Result<Response<Body>, Status> {
-    let message = messages(&mut headers, body)?.only().await?;
+    let method = call.method;
+    let (headers, message) = call.only_message().await?;
     if method == Method::Txn {
         wire::check_depth(&message)?;
     }

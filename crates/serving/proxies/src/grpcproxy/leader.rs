@@ -135,17 +135,18 @@ async fn monitor(proxy: &Proxy, current: &Current, mut responses: Responses) -> 
     }
 }
 
+/// The framed request for a watch of [`KEY`].
+pub(super) fn watch_request(start_revision: i64) -> Bytes {
+    let key = Bytes::from_static(KEY);
+    let create = WatchCreateRequest { key, start_revision, ..WatchCreateRequest::default() };
+    wire::frame(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })
+}
+
 /// Opens the monitoring watch and waits for its first response. Dropping the sender closes it.
 async fn open(proxy: &Proxy, member: &Member) -> Result<(mpsc::Sender<Bytes>, Responses), Status> {
-    let create = WatchCreateRequest {
-        key: Bytes::from_static(KEY),
-        start_revision: REVISION,
-        ..WatchCreateRequest::default()
-    };
-    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let (requests, messages) = mpsc::channel(1);
     // This cannot fail, because the channel is new and has room for one message.
-    let _sent = requests.try_send(wire::frame(&request));
+    let _sent = requests.try_send(watch_request(REVISION));
     let mut headers = upstream::headers();
     headers.insert(WANTS_LEADER, HeaderValue::from_static("true"));
     let opened = async {

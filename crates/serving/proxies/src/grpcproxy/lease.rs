@@ -22,10 +22,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use grpc::Status;
 use grpc::method::Method;
 use grpc::wire::{self, Messages};
-use grpc::{Source, Status};
-use http::{HeaderMap, Response};
+use http::Response;
 use node::requests::{Code, Rejected};
 use parking_lot::Mutex;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
@@ -34,9 +34,10 @@ use tokio::time::{sleep, timeout};
 
 use super::body::Body;
 use super::caller::Caller;
+use super::forward::{self, Call};
 use super::responses::{Responses, decode};
 use super::sender::{self, MessageSender, Refused};
-use super::{Proxy, forward, leader, outage, upstream};
+use super::{Proxy, leader, outage, upstream};
 
 /// The maximum number of renewals that are queued for one keeper task.
 const RENEWALS_MAX: usize = 1_024;
@@ -75,12 +76,8 @@ struct Waiter {
 pub(super) struct Keepers(Mutex<HashMap<Caller, mpsc::Sender<Renewal>>>);
 
 /// Serves a stream of renewals.
-pub(super) async fn keep_alive(
-    proxy: &Arc<Proxy>,
-    mut headers: HeaderMap,
-    body: Source,
-) -> Result<Response<Body>, Status> {
-    let messages = forward::messages(&mut headers, body)?;
+pub(super) async fn keep_alive(proxy: &Arc<Proxy>, call: Call) -> Result<Response<Body>, Status> {
+    let (headers, messages) = call.open()?;
     let lost = leader::lost(proxy, &headers)?;
     let (sender, queue) = sender::queue();
     let (proxy, caller) = (Arc::clone(proxy), Caller::of(&headers));
@@ -103,13 +100,7 @@ async fn pass_on(
     sender: &MessageSender,
 ) -> Result<(), Status> {
     let (open, mut waiting) = mpsc::channel(1);
-    loop {
-        let Some(message) = messages.next().await? else {
-            // The client has closed its side. Wait until its pending renewals are answered.
-            drop(open);
-            let _all_sent = waiting.recv().await;
-            return Ok(());
-        };
+    while let Some(message) = messages.next().await? {
         let LeaseKeepAliveRequest { id } = wire::decode_streamed(&message)?;
         let waiter = Waiter { sender: sender.clone(), is_covered: false, _open: open.clone() };
         let mut renewal = Renewal { id, waiter };
@@ -118,6 +109,10 @@ async fn pass_on(
             renewal = unsent.0;
         }
     }
+    // The client has closed its side. Wait until its pending renewals are answered.
+    drop(open);
+    let _all_sent = waiting.recv().await;
+    Ok(())
 }
 
 /// Returns the queue of the caller's keeper task, starting the task if necessary.

@@ -13,16 +13,17 @@ use std::time::Instant;
 
 use grpc::connection::{self, Dialect, Limits, Opened, http1, http2};
 use grpc::method::{self, Kind, Method};
-use grpc::{Source, Status, early, failure};
-use http::{HeaderMap, Response, header};
+use grpc::{Status, early, failure};
+use http::{Response, header};
 use net::Stream;
 use node::requests::{Code, Rejected};
 use peer::BoxFuture;
 
 use super::body::Body;
+use super::forward::{self, Call};
 use super::route::{Rare, Route, route};
 use super::settings::Settings;
-use super::{Proxy, cluster, forward, http as plain, kv, lease, watch};
+use super::{Proxy, cluster, http as plain, kv, lease, watch};
 
 /// The settings and state that all client connections share.
 pub(super) struct Service {
@@ -99,7 +100,7 @@ async fn grpc(proxy: Arc<Proxy>, request: grpc::Request) -> Response<Body> {
     let started = proxy.logs_requests.then(Instant::now);
     let counted = proxy.counts.calls.method(method);
     counted.started.increment();
-    let response = dispatch(&proxy, method, head.headers.clone(), body);
+    let response = dispatch(&proxy, Call { method, headers: head.headers.clone(), body });
     let result = match timeout {
         None => response.await,
         Some(timeout) => tokio::time::timeout(timeout, response)
@@ -124,41 +125,33 @@ async fn grpc(proxy: Arc<Proxy>, request: grpc::Request) -> Response<Body> {
     response
 }
 
-async fn dispatch(
-    proxy: &Arc<Proxy>,
-    method: Method,
-    headers: HeaderMap,
-    body: Source,
-) -> Result<Response<Body>, Status> {
+async fn dispatch(proxy: &Arc<Proxy>, call: Call) -> Result<Response<Body>, Status> {
     // Rare calls are boxed, because a future is as large as its largest branch.
-    match route(method) {
-        Route::Range => kv::range(proxy, headers, body).await,
-        Route::Write(kind) => kv::write(proxy, method, headers, body, kind).await,
-        Route::Rare(route) => rare(proxy, method, route, headers, body).await,
+    match route(call.method) {
+        Route::Range => kv::range(proxy, call).await,
+        Route::Write(kind) => kv::write(proxy, call, kind).await,
+        Route::Rare(route) => rare(proxy, route, call).await,
     }
 }
 
 /// Serves all gRPC methods other than reads and writes of keys.
 fn rare(
     proxy: &Arc<Proxy>,
-    method: Method,
     route: Rare,
-    headers: HeaderMap,
-    body: Source,
+    call: Call,
 ) -> BoxFuture<'_, Result<Response<Body>, Status>> {
     Box::pin(async move {
+        let method = call.method;
         let result = match route {
-            Rare::Watch => watch::serve(proxy, headers, body).await,
-            Rare::KeepAlive => lease::keep_alive(proxy, headers, body).await,
-            Rare::MemberList => cluster::list(proxy, headers, body).await,
-            Rare::Namespaced(kind) => forward::namespaced(proxy, method, headers, body, kind).await,
+            Rare::Watch => watch::serve(proxy, call).await,
+            Rare::KeepAlive => lease::keep_alive(proxy, call).await,
+            Rare::MemberList => cluster::list(proxy, call).await,
+            Rare::Namespaced(kind) => forward::namespaced(proxy, call, kind).await,
             Rare::WithoutNamespace if !proxy.namespace.is_none() => {
                 let text = "this method is not available through a proxy with --namespace";
                 Err(Status::new(Code::Unimplemented, text))
             }
-            Rare::Unchanged | Rare::WithoutNamespace => {
-                forward::passthrough(proxy, method, headers, body).await
-            }
+            Rare::Unchanged | Rare::WithoutNamespace => forward::passthrough(proxy, call).await,
         };
         if may_change_any_key(method) {
             proxy.cache.clear();

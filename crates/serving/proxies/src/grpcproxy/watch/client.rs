@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use grpc::Status;
 use grpc::wire::{self, Messages};
-use grpc::{Source, Status};
-use http::{HeaderMap, Response};
+use http::Response;
 use node::requests::Rejected;
 use node::requests::watch::{DUPLICATE_ID, RESERVED_ID};
 use parking_lot::Mutex;
@@ -27,8 +27,9 @@ use super::{cancellation, unsynced};
 use crate::grpcproxy::body::Body;
 use crate::grpcproxy::cache::Range;
 use crate::grpcproxy::caller::Caller;
+use crate::grpcproxy::forward::{self, Call};
 use crate::grpcproxy::sender::{self, Disconnected, MessageSender, QueuePermit};
-use crate::grpcproxy::{Proxy, forward, leader};
+use crate::grpcproxy::{Proxy, leader};
 
 /// The first pause before a progress request is tried again, while a watcher is behind.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
@@ -39,12 +40,8 @@ const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Serves a watch stream.
-pub(crate) async fn serve(
-    proxy: &Arc<Proxy>,
-    mut headers: HeaderMap,
-    body: Source,
-) -> Result<Response<Body>, Status> {
-    let messages = forward::messages(&mut headers, body)?;
+pub(crate) async fn serve(proxy: &Arc<Proxy>, call: Call) -> Result<Response<Body>, Status> {
+    let (headers, messages) = call.open()?;
     let lost = leader::lost(proxy, &headers)?;
     let (sender, queue) = sender::queue();
     let is_go_client = headers.contains_key(grpc::CLIENT_API_VERSION);

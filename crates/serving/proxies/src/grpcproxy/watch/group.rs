@@ -151,17 +151,15 @@ impl Group {
         true
     }
 
-    /// Removes a watcher; false if it is not in the group.
-    pub(super) fn remove(&self, proxy: &Proxy, watcher: &Watcher) -> bool {
+    /// Removes a watcher, if it is in the group.
+    pub(super) fn remove(&self, proxy: &Proxy, watcher: &Watcher) {
         let mut state = self.state.lock();
-        let is_here = state.members.remove(&watcher.number).is_some();
-        if is_here {
+        if state.members.remove(&watcher.number).is_some() {
             state.removed(proxy, 1);
             if state.members.is_empty() {
                 self.left.notify_one();
             }
         }
-        is_here
     }
 
     /// Returns the revision up to which a watcher has received all events. Returns `None` if it is

@@ -87,18 +87,13 @@ impl Watches {
 pub(super) struct Follow(Follower);
 
 /// Watches a key range from revision `start`. The keys must include the namespace prefix.
-pub(super) fn follow(
-    proxy: &Arc<Proxy>,
-    (key, end): (Bytes, Bytes),
-    caller: &Caller,
-    start: i64,
-) -> Follow {
+pub(super) fn follow(proxy: &Arc<Proxy>, key: Bytes, end: Bytes, start: i64) -> Follow {
     let watched = Watched {
         range: Range { key, end },
         prev_kv: false,
         fragment: false,
         filters: Vec::new(),
-        caller: caller.clone(),
+        caller: Caller::default(),
     };
     Follow(Follower::at(proxy, &Arc::new(watched), Position::at(start)))
 }
