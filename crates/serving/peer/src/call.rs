@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::MemberId;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use net::Url;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::dial::Dial;
 use crate::limits;
-use crate::local::CLUSTER_ID;
+use crate::local::{CLUSTER_ID, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION};
 use crate::pool::ConnectionPool;
 
 /// The reasons why a request got no usable response.
@@ -40,6 +41,37 @@ pub enum CallError {
     /// The response, which has this status, is not that of a running member.
     #[error("HTTP status {0} from a router, or from a member that is not ready")]
     NoMember(u16),
+}
+
+/// The reasons why dialing a stream, or posting a message or a snapshot, failed.
+#[derive(Debug, Error)]
+pub(crate) enum LinkError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("member has no address that can be dialed")]
+    NoAddress,
+    #[error("the member has been permanently removed from the cluster")]
+    Removed,
+    #[error("{}", INCOMPATIBLE_VERSION)]
+    Version,
+    #[error("{}", CLUSTER_MISMATCH)]
+    Cluster { theirs: String },
+    #[error("unhandled error {0:?} when precondition failed")]
+    Precondition(String),
+    /// The member is too old to have streams.
+    #[error("unsupported stream type")]
+    Unsupported,
+    #[error("peer {peer} failed to find local node {local}")]
+    Unknown { peer: MemberId, local: MemberId },
+    #[error("unhandled http status {0}")]
+    StreamStatus(u16),
+    #[error("peer refused the message: {0}")]
+    Forbidden(String),
+    #[error("unexpected http status {0}: {1}")]
+    PostStatus(u16, String),
+    /// The receiver of a snapshot has read nothing for `SNAPSHOT_STALL_MAX`.
+    #[error("the receiver has stopped reading the snapshot")]
+    Stalled,
 }
 
 /// Checks for the header that members set in every response about raft messages and promotions.

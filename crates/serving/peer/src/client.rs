@@ -16,7 +16,7 @@ use std::time::Duration;
 use base::go::parse_uint;
 use base::{ClusterId, LeaseId, LogIndex, MemberId, Revision};
 use bytes::Bytes;
-use http::{Method, StatusCode, header};
+use http::{Method, header};
 use net::Url;
 use net::http1::FullResponse;
 use prost::Message as _;
@@ -398,19 +398,12 @@ impl Client {
     ) -> Result<FullResponse, PromoteError> {
         let response = self.0.request_once(url, call, limits::RESPONSE_BYTES_MAX, within).await?;
         let text = response.text();
-        match StatusCode::from_u16(response.status) {
-            Ok(StatusCode::NOT_FOUND) if text == PromoteError::NotFound.to_string() => {
-                return Err(PromoteError::NotFound);
-            }
-            Ok(StatusCode::PRECONDITION_FAILED) if text.contains("in sync with leader") => {
-                return Err(PromoteError::NotReady);
-            }
-            Ok(StatusCode::PRECONDITION_FAILED) if text.contains("only promote a learner") => {
-                return Err(PromoteError::NotLearner);
-            }
-            _ => {}
+        match response.status {
+            404 if text == PromoteError::NotFound.to_string() => Err(PromoteError::NotFound),
+            412 if text.contains("in sync with leader") => Err(PromoteError::NotReady),
+            412 if text.contains("only promote a learner") => Err(PromoteError::NotLearner),
+            _ => require_success(response).map_err(PromoteError::Other),
         }
-        require_success(response).map_err(PromoteError::Other)
     }
 
     /// `GET /members/hashkv`: the member's hash at `revision`, or at its newest revision for 0.
@@ -434,16 +427,15 @@ impl Client {
         let text = response.text();
         match response.status {
             400 if text.contains("required revision has been compacted") => {
-                return Err(HashError::Compacted);
+                Err(HashError::Compacted)
             }
             400 if text.contains("required revision is a future revision") => {
-                return Err(HashError::Future);
+                Err(HashError::Future)
             }
-            400 if text.contains(&HashError::NoKeys.to_string()) => return Err(HashError::NoKeys),
-            412 if text.contains("cluster ID mismatch") => return Err(HashError::ClusterMismatch),
-            _ => {}
+            400 if text.contains(&HashError::NoKeys.to_string()) => Err(HashError::NoKeys),
+            412 if text.contains("cluster ID mismatch") => Err(HashError::ClusterMismatch),
+            _ => Ok(read_hash(&require_success(response)?.body)?),
         }
-        Ok(read_hash(&require_success(response)?.body)?)
     }
 
     /// `POST /leases` to the leader: renews a lease and returns its TTL in seconds.

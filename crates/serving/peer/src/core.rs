@@ -19,6 +19,7 @@ use crate::handler::Handler;
 use crate::limits;
 use crate::local::{CLUSTER_ID, Local, ORIGIN, ORIGIN_MISMATCH, PEER_URLS, RAFT_TO, sender, text};
 use crate::timeouts::ConnectionTimeouts;
+use crate::transport::TransportConfig;
 
 /// This member's identity, its client for other members, and its handler.
 pub(crate) struct Core {
@@ -60,24 +61,17 @@ pub(crate) enum Rejection {
 }
 
 impl Core {
-    pub(crate) fn new(
-        local: Local,
-        handler: Arc<dyn Handler>,
-        caller: Caller,
-        timeouts: ConnectionTimeouts,
-        runtime: Handle,
-    ) -> Self {
-        let (history_changes, throttle) = (AtomicU64::new(0), Mutex::default());
-        let history_changed = watch::Sender::new(());
+    pub(crate) fn new(config: TransportConfig, handler: Arc<dyn Handler>) -> Self {
+        let versions = (config.version, config.min_cluster_version);
         Self {
-            local,
+            local: Local::new(config.id, config.cluster, versions, &config.urls),
             handler,
-            caller,
-            timeouts,
-            runtime,
-            history_changes,
-            history_changed,
-            throttle,
+            caller: Caller::new(config.dial, config.dial_timeout),
+            timeouts: config.timeouts,
+            runtime: config.runtime,
+            history_changes: AtomicU64::new(0),
+            history_changed: watch::Sender::new(()),
+            throttle: Mutex::default(),
         }
     }
 

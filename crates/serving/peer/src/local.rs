@@ -63,44 +63,38 @@ impl Local {
     pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Box<(&'static str, Event)>> {
         let version = Version::of_header(text(headers, &SERVER_VERSION));
         let oldest = Version::of_header(text(headers, &MIN_CLUSTER_VERSION));
+        let shown = |name: &HeaderName| text(headers, name).unwrap_or_default();
         let describe = |what| {
             Event::warn(what)
                 .text("local-member-id", self.id)
                 .text("local-member-cluster-id", self.cluster)
                 .text("local-member-server-version", self.version)
                 .text("local-member-server-minimum-cluster-version", self.min_cluster_version)
-                .text("remote-peer-server-name", text(headers, &SERVER_FROM).unwrap_or_default())
-                .text(
-                    "remote-peer-server-version",
-                    text(headers, &SERVER_VERSION).unwrap_or_default(),
-                )
-                .text(
-                    "remote-peer-server-minimum-cluster-version",
-                    text(headers, &MIN_CLUSTER_VERSION).unwrap_or_default(),
-                )
+                .text("remote-peer-server-name", shown(&SERVER_FROM))
+                .text("remote-peer-server-version", shown(&SERVER_VERSION))
+                .text("remote-peer-server-minimum-cluster-version", shown(&MIN_CLUSTER_VERSION))
         };
         let local = (self.version, self.min_cluster_version);
         // etcd drops the connection on a malformed version. Here the sender is told the reason.
         let is_compatible = version.zip(oldest).is_some_and(|remote| are_compatible(local, remote));
         if !is_compatible {
             let event = describe("failed version compatibility check")
-                .text("error", self.incompatibility(version, text(headers, &SERVER_FROM)))
+                .text("error", self.incompatibility(version, shown(&SERVER_FROM)))
                 .text("remedy", VERSION_REMEDY);
             return Err(Box::new((INCOMPATIBLE_VERSION, event)));
         }
-        let cluster = text(headers, &CLUSTER_ID).unwrap_or_default();
+        let cluster = shown(&CLUSTER_ID);
         if cluster != self.cluster.to_string() {
             let event = describe("request cluster ID mismatch")
                 .text("remote-peer-cluster-id", cluster)
-                .text("remote-peer-urls", text(headers, &PEER_URLS).unwrap_or_default())
+                .text("remote-peer-urls", shown(&PEER_URLS))
                 .text("remedy", CLUSTER_REMEDY);
             return Err(Box::new((CLUSTER_MISMATCH, event)));
         }
         Ok(())
     }
 
-    fn incompatibility(&self, version: Option<Version>, name: Option<&str>) -> String {
-        let name = name.unwrap_or_default();
+    fn incompatibility(&self, version: Option<Version>, name: &str) -> String {
         let Some(remote) = version else {
             return format!("remote version is not in dotted-tri format: remote[{name}]");
         };

@@ -17,11 +17,10 @@ use net::http1::{Connection, FullResponse};
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raftpb::{Message, MessageType};
-use thiserror::Error;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
-use crate::call::{Call, CallError, IdleConnection, require_member};
+use crate::call::{Call, CallError, IdleConnection, LinkError, require_member};
 use crate::core::{is_proposal, kind_name};
 use crate::event::{Event, Level};
 use crate::limits;
@@ -111,30 +110,6 @@ fn is_large_append(message: &Message) -> bool {
     is_append(message) && memory_size(message) > limits::LARGE_APPEND_BYTES
 }
 
-/// The reasons why posting a message or a snapshot failed.
-#[derive(Debug, Error)]
-pub(crate) enum PostError {
-    #[error(transparent)]
-    Call(#[from] CallError),
-    #[error("member has no address that can be dialed")]
-    NoAddress,
-    #[error("the member has been permanently removed from the cluster")]
-    Removed,
-    #[error("{}", INCOMPATIBLE_VERSION)]
-    Version,
-    #[error("{}", CLUSTER_MISMATCH)]
-    Cluster,
-    #[error("unhandled error {0:?} when precondition failed")]
-    Precondition(String),
-    #[error("peer refused the message: {0}")]
-    Forbidden(String),
-    #[error("unexpected http status {0}: {1}")]
-    Status(u16, String),
-    /// The receiver of a snapshot has read nothing for `SNAPSHOT_STALL_MAX`.
-    #[error("the receiver has stopped reading the snapshot")]
-    Stalled,
-}
-
 impl Pipeline {
     pub(crate) fn new(link: Arc<Link>) -> Arc<Self> {
         link.event(link.describe(Event::info("started HTTP pipelining with remote peer")));
@@ -174,7 +149,7 @@ impl Pipeline {
             let bytes = Bytes::from(message.encode_to_vec());
             let (length, begun) = (bytes.len() as u64, Instant::now());
             let post = |url| self.post(url, bytes, !is_proposal(&message), &mut idle);
-            let posted = self.link.with_url(PostError::NoAddress, post).await;
+            let posted = self.link.with_url(LinkError::NoAddress, post).await;
             if is_large_append(&message) {
                 self.state.lock().holds_appends = false;
             }
@@ -200,7 +175,7 @@ impl Pipeline {
         message: Bytes,
         may_repeat: bool,
         idle: &mut IdleConnection,
-    ) -> Result<(), PostError> {
+    ) -> Result<(), LinkError> {
         let sending = Duration::from_secs(message.len() as u64 / limits::POST_BYTES_PER_SECOND_MIN);
         let within = limits::POST_TIMEOUT + sending;
         let call = Call::post("/raft", "application/protobuf", message);
@@ -236,18 +211,18 @@ pub(crate) fn post_failed(
     begun: Instant,
     action: &str,
     source: &str,
-    error: &PostError,
+    error: &LinkError,
 ) {
     link.attempt_failed(begun.into_std(), action, source, &error.to_string());
     count(&link.counters.sent_failures, 1);
-    if matches!(error, PostError::Removed) {
+    if matches!(error, LinkError::Removed) {
         link.core.handler.removed();
     }
     link.core.handler.unreachable(link.id);
 }
 
 /// Converts the response to a post into a result, and logs configuration mismatches.
-pub(crate) fn post_result(link: &Link, response: &FullResponse) -> Result<(), PostError> {
+pub(crate) fn post_result(link: &Link, response: &FullResponse) -> Result<(), LinkError> {
     require_member(response.status, &response.headers)?;
     let (core, id, text) = (&link.core, link.id, response.text());
     match (response.status, text.as_str()) {
@@ -256,7 +231,7 @@ pub(crate) fn post_result(link: &Link, response: &FullResponse) -> Result<(), Po
             let event = Event::new(Level::Error, "request sent was ignored by peer")
                 .text("remote-peer-id", id);
             core.event_throttled(id, event);
-            Err(PostError::Version)
+            Err(LinkError::Version)
         }
         (412, CLUSTER_MISMATCH) => {
             let what = "request sent was ignored due to cluster ID mismatch";
@@ -266,18 +241,18 @@ pub(crate) fn post_result(link: &Link, response: &FullResponse) -> Result<(), Po
                 .text("remote-peer-cluster-id", theirs)
                 .text("local-member-cluster-id", core.local.cluster);
             core.event_throttled(id, event);
-            Err(PostError::Cluster)
+            Err(LinkError::Cluster { theirs: theirs.to_owned() })
         }
-        (412, _) => Err(PostError::Precondition(text)),
+        (412, _) => Err(LinkError::Precondition(text)),
         // etcd also answers 403 to a message for another member ID, which is not a removal.
         (403, text) if text.contains("mismatch member") => {
             let event = Event::warn("request sent was ignored by peer with another ID")
                 .text("remote-peer-id", id);
             core.event_throttled(id, event);
-            Err(PostError::Forbidden(text.to_owned()))
+            Err(LinkError::Forbidden(text.to_owned()))
         }
-        (403, _) => Err(PostError::Removed),
-        (status, _) => Err(PostError::Status(status, text)),
+        (403, _) => Err(LinkError::Removed),
+        (status, _) => Err(LinkError::PostStatus(status, text)),
     }
 }
 

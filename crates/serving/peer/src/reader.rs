@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::MemberId;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use net::Url;
@@ -14,7 +13,7 @@ use proto::raftpb::Message;
 use thiserror::Error;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::call::{Call, CallError, body_error, require_member};
+use crate::call::{Call, CallError, LinkError, body_error, require_member};
 use crate::codec::{AppDecoder, DecodeError, MessageDecoder, is_link_heartbeat};
 use crate::event::{Event, Level};
 use crate::limits;
@@ -34,30 +33,6 @@ pub(crate) struct Reader {
     pub(crate) link: Arc<Link>,
     /// The writers of the streams to the same member.
     pub(crate) writers: [Arc<Writer>; 2],
-}
-
-/// The reasons why dialing a stream failed.
-#[derive(Debug, Error)]
-enum DialError {
-    #[error(transparent)]
-    Call(#[from] CallError),
-    #[error("member has no address that can be dialed")]
-    NoAddress,
-    /// The member is too old to have streams.
-    #[error("unsupported stream type")]
-    Unsupported,
-    #[error("the member has been permanently removed from the cluster")]
-    Removed,
-    #[error("peer {peer} failed to find local node {local}")]
-    Unknown { peer: MemberId, local: MemberId },
-    #[error("{}", INCOMPATIBLE_VERSION)]
-    Version,
-    #[error("{}", CLUSTER_MISMATCH)]
-    Cluster { theirs: String },
-    #[error("unhandled error {0:?} when precondition failed")]
-    Precondition(String),
-    #[error("unhandled http status {0}")]
-    Status(u16),
 }
 
 /// The reasons why reading a stream stopped.
@@ -88,7 +63,7 @@ impl Reader {
             if is_replacing {
                 self.link.is_replacing.store(true, Ordering::Release);
             }
-            let dialed = self.link.with_url(DialError::NoAddress, |url| self.dial(url)).await;
+            let dialed = self.link.with_url(LinkError::NoAddress, |url| self.dial(url)).await;
             if is_replacing {
                 self.close_old_writers(begun);
                 self.link.is_replacing.store(false, Ordering::Release);
@@ -133,8 +108,8 @@ impl Reader {
 
     /// Whether the failed dial shows that the member's process is gone: the member reads no stream,
     /// and each of its URLs refuses connections.
-    async fn is_gone(&self, error: &DialError) -> bool {
-        let is_refusal = matches!(error, DialError::Call(error) if error.is_refusal());
+    async fn is_gone(&self, error: &LinkError) -> bool {
+        let is_refusal = matches!(error, LinkError::Call(error) if error.is_refusal());
         if !is_refusal || self.writers.iter().any(|writer| writer.is_attached()) {
             return false;
         }
@@ -152,17 +127,17 @@ impl Reader {
         true
     }
 
-    fn report(&self, error: &DialError) {
+    fn report(&self, error: &LinkError) {
         let local = &self.link.core.local;
         let event = match error {
-            DialError::Removed => return self.link.core.handler.removed(),
-            DialError::Version => Event::warn(
+            LinkError::Removed => return self.link.core.handler.removed(),
+            LinkError::Version => Event::warn(
                 "request sent was ignored by remote peer due to server version incompatibility",
             )
             .text("local-member-id", local.id)
             .text("remote-peer-id", self.link.id)
             .text("remedy", VERSION_REMEDY),
-            DialError::Cluster { theirs } => {
+            LinkError::Cluster { theirs } => {
                 Event::warn("request sent was ignored by remote peer due to cluster ID mismatch")
                     .text("remote-peer-id", self.link.id)
                     .text("remote-peer-cluster-id", theirs)
@@ -175,7 +150,7 @@ impl Reader {
         self.link.core.event_throttled(self.link.id, event.text("error", error));
     }
 
-    async fn dial(&self, url: Url) -> Result<(Connection, Incoming), DialError> {
+    async fn dial(&self, url: Url) -> Result<(Connection, Incoming), LinkError> {
         let local = &self.link.core.local;
         if self.link.core.handler.wants(Level::Debug) {
             let event = Event::new(Level::Debug, "dial stream reader")
@@ -198,13 +173,13 @@ impl Reader {
         let serves = Version::of_header(version)
             .is_some_and(|version| version.serves_streams(local.version));
         if !serves {
-            return Err(DialError::Unsupported);
+            return Err(LinkError::Unsupported);
         }
         if response.status() == 200 {
             let core = &self.link.core;
             core.check_history(self.link.id, response.headers(), true).map_err(|refusal| {
                 core.event_throttled(self.link.id, refusal.1);
-                DialError::Precondition(refusal.0.to_owned())
+                LinkError::Precondition(refusal.0.to_owned())
             })?;
             return Ok((connection, response.into_body()));
         }
@@ -214,18 +189,18 @@ impl Reader {
         Err(self.dial_error(&response))
     }
 
-    /// Converts an error response into a `DialError`.
-    fn dial_error(&self, response: &FullResponse) -> DialError {
+    /// Converts an error response into a `LinkError`.
+    fn dial_error(&self, response: &FullResponse) -> LinkError {
         match (response.status, response.text().as_str()) {
-            (410, _) => DialError::Removed,
-            (404, _) => DialError::Unknown { peer: self.link.id, local: self.link.core.local.id },
-            (412, INCOMPATIBLE_VERSION) => DialError::Version,
+            (410, _) => LinkError::Removed,
+            (404, _) => LinkError::Unknown { peer: self.link.id, local: self.link.core.local.id },
+            (412, INCOMPATIBLE_VERSION) => LinkError::Version,
             (412, CLUSTER_MISMATCH) => {
                 let theirs = response.header(CLUSTER_ID.as_str()).unwrap_or_default().to_owned();
-                DialError::Cluster { theirs }
+                LinkError::Cluster { theirs }
             }
-            (412, text) => DialError::Precondition(text.to_owned()),
-            (status, _) => DialError::Status(status),
+            (412, text) => LinkError::Precondition(text.to_owned()),
+            (status, _) => LinkError::StreamStatus(status),
         }
     }
 

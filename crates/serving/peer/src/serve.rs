@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use base::MemberId;
 use base::go::{human_bytes, parse_uint};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use prost::Message as _;
@@ -84,18 +84,16 @@ impl Transport {
     /// have a write timeout ([`net::Timeouts`]), and no read timeout, because the client of a
     /// stream sends nothing after its request.
     pub async fn serve(&self, request: Request<Incoming>) -> Response<Body> {
-        let (allowed, headers): (_, &[HeaderName]) = match request.uri().path() {
+        let allowed = match request.uri().path() {
             probing::PATH => {
                 return respond(StatusCode::OK, PLAIN, probing::response(SystemTime::now()));
             }
-            "/raft" | "/raft/snapshot" => (Method::POST, &[CLUSTER_ID]),
-            path if path.starts_with("/raft/stream/") => {
-                (Method::GET, &[CLUSTER_ID, SERVER_VERSION])
-            }
+            "/raft" | "/raft/snapshot" => "POST",
+            path if path.starts_with("/raft/stream/") => "GET",
             _ => return error(StatusCode::NOT_FOUND, "404 page not found"),
         };
         if request.method() != allowed {
-            return method_not_allowed(if allowed == Method::GET { "GET" } else { "POST" });
+            return method_not_allowed(allowed);
         }
         let local = &self.0.core.local;
         let mut response = match self.0.core.check(request.headers()) {
@@ -107,13 +105,9 @@ impl Transport {
                 error(StatusCode::PRECONDITION_FAILED, what)
             }
         };
-        for name in headers {
-            let text = if *name == CLUSTER_ID {
-                local.cluster.to_string()
-            } else {
-                local.version.to_string()
-            };
-            response.headers_mut().insert(name, value(&text));
+        response.headers_mut().insert(CLUSTER_ID, value(&local.cluster.to_string()));
+        if allowed == "GET" {
+            response.headers_mut().insert(SERVER_VERSION, value(&local.version.to_string()));
         }
         response
     }

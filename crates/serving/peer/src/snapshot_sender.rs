@@ -24,12 +24,12 @@ use proto::raftpb::Message;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::call::{Call, CallError};
+use crate::call::{Call, CallError, LinkError};
 use crate::codec::MessageEncoder;
 use crate::event::Event;
 use crate::handler::SnapshotReader;
 use crate::limits;
-use crate::pipeline::{PostError, post_failed, post_result};
+use crate::pipeline::{post_failed, post_result};
 use crate::status::{Inflight, Link, count};
 
 /// Sends one snapshot to one member. Dropping the sender early reports a failure.
@@ -80,7 +80,7 @@ impl SnapshotSender {
         link.event(describe(Event::info("sending database snapshot")));
         let counters = &link.counters;
         let _sending = Inflight::begin(&counters.snapshots_sending, 1);
-        match link.with_url(PostError::NoAddress, |url| post(&link, url, message, database)).await {
+        match link.with_url(LinkError::NoAddress, |url| post(&link, url, message, database)).await {
             Ok(()) => {
                 link.activate();
                 self.report(true);
@@ -104,7 +104,7 @@ async fn post(
     url: Url,
     message: Message,
     database: Box<dyn SnapshotReader>,
-) -> Result<(), PostError> {
+) -> Result<(), LinkError> {
     let mut connection = link.core.caller.connect(&url).await?;
     let call = Call::post("/raft/snapshot", "application/octet-stream", Bytes::new());
     let (request, progress) = open(link.core.add_headers(call, link.id), &message, database);
@@ -155,7 +155,7 @@ async fn await_response(
     connection: &mut Connection,
     request: Request,
     progress: &Progress,
-) -> Result<FullResponse, PostError> {
+) -> Result<FullResponse, LinkError> {
     let mut exchange = std::pin::pin!(connection.request(request, limits::ERROR_BODY_BYTES_MAX));
     let begun = Instant::now();
     let (mut seen, mut since, mut reported) = (0, begun, begun);
@@ -175,7 +175,7 @@ async fn await_response(
         if taken != seen {
             (seen, since) = (taken, Instant::now());
         } else if seen < progress.size && since.elapsed() > limits::SNAPSHOT_STALL_MAX {
-            return Err(PostError::Stalled);
+            return Err(LinkError::Stalled);
         } else if since.elapsed() > timeout {
             return Err(CallError::Timeout(timeout).into());
         }

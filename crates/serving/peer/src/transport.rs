@@ -12,14 +12,12 @@ use proto::raftpb::{Message, MessageType};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use crate::call::Caller;
 use crate::client::Client;
 use crate::core::{Core, kind_name};
 use crate::dial::Dial;
 use crate::event::{Event, Level};
 use crate::handler::{Handler, SnapshotReader};
 use crate::limits;
-use crate::local::Local;
 use crate::peer::{Peer, Remote};
 use crate::status::PeerFigures;
 use crate::timeouts::ConnectionTimeouts;
@@ -74,11 +72,8 @@ struct Table {
 impl Transport {
     /// Creates a transport without peers. It is idle until [`Self::set_members`] adds some.
     pub fn new(config: TransportConfig, handler: Arc<dyn Handler>) -> Self {
-        let versions = (config.version, config.min_cluster_version);
-        let local = Local::new(config.id, config.cluster, versions, &config.urls);
-        let caller = Caller::new(config.dial, config.dial_timeout);
         Self(Arc::new(Shared {
-            core: Arc::new(Core::new(local, handler, caller, config.timeouts, config.runtime)),
+            core: Arc::new(Core::new(config, handler)),
             table: RwLock::default(),
             receiving: Arc::new(Semaphore::new(limits::SNAPSHOTS_RECEIVING_MAX)),
             posts_bytes: AtomicU64::new(0),

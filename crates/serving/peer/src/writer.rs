@@ -152,9 +152,7 @@ impl Writer {
         if let Some(waker) = waker {
             waker.wake();
         }
-        self.link.event(
-            self.describe(Event::info("established TCP streaming connection with remote peer")),
-        );
+        self.report(Event::info("established TCP streaming connection with remote peer"));
         StreamBody::new(Arc::clone(self), generation)
     }
 
@@ -173,8 +171,7 @@ impl Writer {
     /// Closes the stream because the peer is stopped.
     pub(crate) fn stop(&self) {
         self.close(self.state.lock());
-        self.link
-            .event(self.describe(Event::info("stopped TCP streaming connection with remote peer")));
+        self.report(Event::info("stopped TCP streaming connection with remote peer"));
     }
 
     fn close(&self, mut state: MutexGuard<'_, State>) {
@@ -193,8 +190,7 @@ impl Writer {
         if lost.had_messages {
             self.link.core.handler.unreachable(self.link.id);
         }
-        let event = Event::warn("closed TCP streaming connection with remote peer");
-        self.link.event(self.describe(event));
+        self.report(Event::warn("closed TCP streaming connection with remote peer"));
     }
 
     /// Handles the loss of a connection, when its response body is dropped.
@@ -204,14 +200,14 @@ impl Writer {
         if lost.had_messages {
             count(&self.link.counters.sent_failures, 1);
         }
-        let event = Event::warn("lost TCP streaming connection with remote peer");
-        self.link.event(self.describe(event));
+        self.report(Event::warn("lost TCP streaming connection with remote peer"));
         // Messages already handed to hyper may be lost too.
         self.link.core.handler.unreachable(self.link.id);
     }
 
-    fn describe(&self, event: Event) -> Event {
-        self.link.describe(event.text("stream-writer-type", self.kind.name()))
+    /// Reports an event with the fields that identify this stream.
+    fn report(&self, event: Event) {
+        self.link.event(self.link.describe(event.text("stream-writer-type", self.kind.name())));
     }
 }
 
