@@ -13,9 +13,9 @@
 //! *Contract.* OTLP 1.10, "OTLP/gRPC Response".
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use proto::otlp::any_value::Value;
 use proto::otlp::{
     AnyValue, ExportTracePartialSuccess, ExportTraceServiceRequest, InstrumentationScope, KeyValue,
@@ -73,7 +73,7 @@ enum Message {
 pub(super) struct Exporter {
     messages: mpsc::Sender<Message>,
     /// The number of dropped spans that have not been logged yet.
-    lost: Arc<Mutex<u64>>,
+    lost: Arc<AtomicU64>,
     /// Set to true when the process shuts down.
     shutdown: watch::Sender<bool>,
 }
@@ -86,7 +86,7 @@ impl Exporter {
     /// Spawns the task that exports the spans.
     pub(super) fn start(tracing: &Tracing) -> Self {
         let (messages, waiting) = mpsc::channel(SPANS_MAX);
-        let lost = Arc::<Mutex<u64>>::default();
+        let lost = Arc::<AtomicU64>::default();
         let (shutdown, ending) = watch::channel(false);
         let text = |text: &str| Value::StringValue(text.to_owned());
         let mut attributes = vec![attribute("service.name", text(&tracing.service_name))];
@@ -111,7 +111,7 @@ impl Exporter {
     /// Queues a span without blocking, or drops it if the queue is full.
     pub(super) fn send(&self, scope: Scope, span: Span) {
         if self.messages.try_send(Message::Span(scope, Box::new(span))).is_err() {
-            *self.lost.lock() += 1;
+            self.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -141,7 +141,7 @@ struct Sender {
     client: Result<rpc::Client, String>,
     resource: Resource,
     batch: Vec<(Scope, Span)>,
-    lost: Arc<Mutex<u64>>,
+    lost: Arc<AtomicU64>,
     last_logged: Option<Instant>,
     /// The reason for dropped spans that could not be logged yet because of the rate limit.
     unlogged: Option<String>,
@@ -197,24 +197,20 @@ impl Sender {
         match self.send(ExportTraceServiceRequest { resource_spans }).await {
             Ok(ExportTracePartialSuccess { rejected_spans, error_message }) => {
                 let rejected = u64::try_from(rejected_spans).unwrap_or(0);
-                let is_lost = {
-                    let mut lost = self.lost.lock();
-                    *lost += rejected;
-                    *lost > 0
-                };
+                let lost_before = self.lost.fetch_add(rejected, Ordering::Relaxed);
                 if rejected > 0 {
                     self.log_lost(&format!("the collector rejected some spans: {error_message}"));
                 } else if !error_message.is_empty() && self.may_log() {
                     logging::warn("the trace collector returned a warning")
                         .field("warning", &error_message)
                         .emit();
-                } else if is_lost {
+                } else if lost_before > 0 {
                     let reason = self.unlogged.take();
                     self.log_lost(reason.as_deref().unwrap_or("the queue was full"));
                 }
             }
             Err(reason) => {
-                *self.lost.lock() += count;
+                self.lost.fetch_add(count, Ordering::Relaxed);
                 self.log_lost(&reason);
             }
         }
@@ -264,7 +260,7 @@ impl Sender {
             self.unlogged = Some(reason.to_owned());
             return;
         }
-        let count = std::mem::take(&mut *self.lost.lock());
+        let count = self.lost.swap(0, Ordering::Relaxed);
         logging::warn("spans were not sent to the trace collector")
             .field("count", &count)
             .field("error", reason)
@@ -283,9 +279,9 @@ mod tests {
         let address = collector.local_addr().unwrap().to_string();
         let exporter = Exporter::start(&Tracing { address, ..Tracing::default() });
         (0..=SPANS_MAX).for_each(|_| exporter.send(Scope::Call, Span::default()));
-        assert_eq!(std::mem::take(&mut *exporter.lost.lock()), 1);
+        assert_eq!(exporter.lost.swap(0, Ordering::Relaxed), 1);
         drop(exporter.messages.reserve().await.unwrap());
         exporter.send(Scope::Call, Span::default());
-        assert_eq!(*exporter.lost.lock(), 0);
+        assert_eq!(exporter.lost.load(Ordering::Relaxed), 0);
     }
 }

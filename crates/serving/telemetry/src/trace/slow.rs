@@ -11,7 +11,6 @@ use base::Moment;
 use grpc::method::Method;
 use member::Member;
 use prost::Message;
-use proto::Shaped;
 use proto::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest, TxnRequest,
 };
@@ -213,9 +212,6 @@ impl Request<'_> {
     }
 
     fn counts(&self) -> Option<Counts> {
-        fn decoded<M: Shaped>(message: &bytes::Bytes) -> Option<M> {
-            proto::decode(message.clone()).ok()
-        }
         let long = |size: usize| i64::try_from(size).unwrap_or(i64::MAX);
         let message = self.message?;
         let size = long(message.len());
@@ -223,22 +219,22 @@ impl Request<'_> {
         let bytes = long(bytes);
         Some(match self.method {
             Method::Range => {
-                let request: RangeRequest = decoded(message)?;
+                let request: RangeRequest = text::decoded(message)?;
                 let content = text::range(&request);
                 Counts { request: (0, size), response: (counted, bytes), content }
             }
             Method::Put => {
-                let request: PutRequest = decoded(message)?;
+                let request: PutRequest = text::decoded(message)?;
                 let content = text::put(&request);
                 Counts { request: (1, size), response: (0, bytes), content }
             }
             Method::DeleteRange => {
-                let request: DeleteRangeRequest = decoded(message)?;
+                let request: DeleteRangeRequest = text::decoded(message)?;
                 let content = text::delete_range(&request);
                 Counts { request: (0, size), response: (counted, bytes), content }
             }
             Method::Txn => {
-                let request: TxnRequest = decoded(message)?;
+                let request: TxnRequest = text::decoded(message)?;
                 let content = text::txn(&request);
                 if self.result.is_none() {
                     return Some(Counts { request: (0, 0), response: (0, 0), content });

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use base::grpc::Code;
 use bytes::Bytes;
 use http::HeaderMap;
-use proto::Shaped;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
@@ -20,6 +19,7 @@ use proto::otlp::{KeyValue, Span, Status};
 
 use super::context::Caller;
 use super::export::{Scope, attribute};
+use super::text::decoded;
 use super::timing::Timing;
 use super::{TRACER, Tracer};
 
@@ -210,14 +210,11 @@ fn text(name: &str, bytes: &[u8]) -> KeyValue {
 /// Returns the name and attributes of the child span for a request, or `None` if the method has no
 /// child span.
 fn child_span(path: &str, message: &Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
-    fn read<M: Shaped>(message: &Bytes) -> Option<M> {
-        proto::decode(message.clone()).ok()
-    }
     let number = |name: &str, number: i64| attribute(name, Value::IntValue(number));
     let flag = |name: &str, flag: bool| attribute(name, Value::BoolValue(flag));
     Some(match path {
         "/etcdserverpb.KV/Range" | "/etcdserverpb.KV/RangeStream" => {
-            let request: RangeRequest = read(message)?;
+            let request: RangeRequest = decoded(message)?;
             let mut attributes = vec![
                 text("range_begin", &request.key),
                 text("range_end", &request.range_end),
@@ -232,28 +229,28 @@ fn child_span(path: &str, message: &Bytes) -> Option<(&'static str, Vec<KeyValue
             ("range", attributes)
         }
         "/etcdserverpb.KV/Put" => {
-            let request: PutRequest = read(message)?;
+            let request: PutRequest = decoded(message)?;
             ("put", vec![text("key", &request.key)])
         }
         "/etcdserverpb.KV/DeleteRange" => {
-            let request: DeleteRangeRequest = read(message)?;
+            let request: DeleteRangeRequest = decoded(message)?;
             let attributes =
                 vec![text("range_begin", &request.key), text("range_end", &request.range_end)];
             ("delete_range", attributes)
         }
-        "/etcdserverpb.KV/Txn" => ("txn", txn(&read(message)?)),
+        "/etcdserverpb.KV/Txn" => ("txn", txn(&decoded(message)?)),
         "/etcdserverpb.KV/Compact" => {
-            let request: CompactionRequest = read(message)?;
+            let request: CompactionRequest = decoded(message)?;
             let attributes =
                 vec![flag("is_physical", request.physical), number("rev", request.revision)];
             ("compact", attributes)
         }
         "/etcdserverpb.Lease/LeaseGrant" => {
-            let request: LeaseGrantRequest = read(message)?;
+            let request: LeaseGrantRequest = decoded(message)?;
             ("lease_grant", vec![number("id", request.id), number("ttl", request.ttl)])
         }
         "/etcdserverpb.Lease/LeaseRevoke" => {
-            let request: LeaseRevokeRequest = read(message)?;
+            let request: LeaseRevokeRequest = decoded(message)?;
             ("lease_revoke", vec![number("id", request.id)])
         }
         _ => return None,

@@ -45,6 +45,24 @@ impl Fields {
     fn flag(&mut self, name: &str, flag: bool) -> &mut Self {
         if flag { self.add(name, &true) } else { self }
     }
+
+    /// Adds the name of an enum's value, unless it is the default or unknown.
+    fn variant<E: TryFrom<i32>>(
+        &mut self,
+        name: &str,
+        number: i32,
+        text: fn(&E) -> &'static str,
+    ) -> &mut Self {
+        match E::try_from(number) {
+            Ok(value) if number != 0 => self.add(name, &text(&value)),
+            _ => self,
+        }
+    }
+}
+
+/// Decodes a client's request in order to describe it.
+pub(super) fn decoded<M: proto::Shaped>(message: &bytes::Bytes) -> Option<M> {
+    proto::decode(message.clone()).ok()
 }
 
 /// Truncates `text` at [`TEXT_MAX`] and marks the cut with `...`.
@@ -100,18 +118,9 @@ pub(super) fn range(request: &RangeRequest) -> String {
         .bytes("key", &request.key)
         .bytes("range_end", &request.range_end)
         .number("limit", request.limit)
-        .number("revision", request.revision);
-    if let Ok(order) = SortOrder::try_from(request.sort_order)
-        && order != SortOrder::None
-    {
-        fields.add("sort_order", &order.as_str_name());
-    }
-    if let Ok(target) = SortTarget::try_from(request.sort_target)
-        && target != SortTarget::Key
-    {
-        fields.add("sort_target", &target.as_str_name());
-    }
-    fields
+        .number("revision", request.revision)
+        .variant("sort_order", request.sort_order, SortOrder::as_str_name)
+        .variant("sort_target", request.sort_target, SortTarget::as_str_name)
         .flag("serializable", request.serializable)
         .flag("keys_only", request.keys_only)
         .flag("count_only", request.count_only)
@@ -140,17 +149,10 @@ fn compaction(request: &CompactionRequest) -> String {
 
 fn compare(compare: &Compare) -> String {
     let mut fields = Fields::default();
-    if let Ok(result) = CompareResult::try_from(compare.result)
-        && result != CompareResult::Equal
-    {
-        fields.add("result", &result.as_str_name());
-    }
-    if let Ok(target) = CompareTarget::try_from(compare.target)
-        && target != CompareTarget::Version
-    {
-        fields.add("target", &target.as_str_name());
-    }
-    fields.bytes("key", &compare.key);
+    fields
+        .variant("result", compare.result, CompareResult::as_str_name)
+        .variant("target", compare.target, CompareTarget::as_str_name)
+        .bytes("key", &compare.key);
     match &compare.target_union {
         Some(TargetUnion::Value(value)) => {
             let size = i64::try_from(value.len()).unwrap_or(i64::MAX);
