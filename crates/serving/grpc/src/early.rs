@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::grpc::Code;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use proto::Rejected;
 
 use super::body::Body;
@@ -71,11 +71,8 @@ fn response_type(kind: &[u8]) -> Option<HeaderValue> {
 }
 
 fn refusal(code: StatusCode, status: &Status) -> Box<Response<Body>> {
-    let mut response = Response::new(Body::Empty);
+    let mut response = super::failure(status);
     *response.status_mut() = code;
-    let headers: &mut HeaderMap = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, super::CONTENT_TYPE);
-    status.put(headers);
     Box::new(response)
 }
 

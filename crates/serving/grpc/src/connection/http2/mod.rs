@@ -306,17 +306,14 @@ where
         })
     }
 
-    fn poll_write(&mut self, context: &mut Context<'_>) -> io::Result<Poll<()>> {
+    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.connection.output().is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let count = self.connection.output().slices(&mut slices);
             let stream = Pin::new(&mut self.stream);
-            let written = match stream.poll_write_vectored(context, &slices[..count]) {
-                Poll::Ready(written) => written?,
-                Poll::Pending => return Ok(Poll::Pending),
-            };
+            let written = ready!(stream.poll_write_vectored(context, &slices[..count]))?;
             if written == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             if self.is_congested() {
                 // A ping reply cannot be read now, but accepting output proves that the client is
@@ -328,13 +325,10 @@ where
             self.needs_flush = true;
         }
         if self.needs_flush {
-            match Pin::new(&mut self.stream).poll_flush(context) {
-                Poll::Ready(flushed) => flushed?,
-                Poll::Pending => return Ok(Poll::Pending),
-            }
+            ready!(Pin::new(&mut self.stream).poll_flush(context))?;
             self.needs_flush = false;
         }
-        Ok(Poll::Ready(()))
+        Poll::Ready(Ok(()))
     }
 
     fn handle_events(&mut self) {
