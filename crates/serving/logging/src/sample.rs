@@ -6,12 +6,12 @@
 //!
 //! *Contract.* zap's sampler with `Initial: 100, Thereafter: 100`.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::Level;
+use super::trouble::hash;
 
 const FIRST: u64 = 100;
 const THEN_EACH: u64 = 100;
@@ -36,9 +36,7 @@ pub(super) fn admits(level: Level, msg: &str) -> bool {
     if level >= Level::Panic || !IS_ON.load(Ordering::Relaxed) {
         return true;
     }
-    let mut hasher = DefaultHasher::new();
-    (level as u8, msg).hash(&mut hasher);
-    let slot = &TABLE[(hasher.finish() % SLOTS as u64) as usize];
+    let slot = &TABLE[(hash((level as u8, msg)) % SLOTS as u64) as usize];
     let period = START.elapsed().as_nanos() / PERIOD.as_nanos();
     admits_at(slot, u64::try_from(period).unwrap_or_default() + 1)
 }

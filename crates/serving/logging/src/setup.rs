@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use base::go::error_text;
+use base::go::{error_text, quoted_list};
 
 use super::journal::{self, Journal};
 use super::rotation::{RotatedFile, Rules};
@@ -79,11 +79,10 @@ fn check_outputs(settings: &Settings) -> Result<(), String> {
         rules(settings)?;
     }
     if has(JOURNAL) && outputs.len() > 1 {
-        let shown: Vec<_> = outputs.iter().map(|output| format!("{output:?}")).collect();
         return Err(format!(
-            "running with systemd/journal but other '--log-outputs' values ([{}]) are configured \
+            "running with systemd/journal but other '--log-outputs' values ({}) are configured \
              with 'default'; override 'default' value with something else",
-            shown.join(" ")
+            quoted_list(outputs)
         ));
     }
     Ok(())
