@@ -5,11 +5,12 @@
 
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
@@ -38,14 +39,14 @@ impl Executor {
     /// Returns how long the probe task of an earlier call has been waiting to run. If no probe is
     /// pending, starts a new one and returns zero.
     pub fn stalled_for(&self) -> Duration {
-        let mut probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut probed = self.probed.lock();
         if let Some(started) = *probed {
             return started.elapsed();
         }
         *probed = Some(Instant::now());
         drop(probed);
         let probed = Arc::clone(&self.probed);
-        self.spawn(async move { *probed.lock().unwrap_or_else(PoisonError::into_inner) = None });
+        self.spawn(async move { *probed.lock() = None });
         Duration::ZERO
     }
 }
@@ -104,9 +105,7 @@ impl Executors {
     /// Stops every executor and drops its remaining tasks. Must not be called on an executor.
     pub fn stop(&self) {
         let _ = self.stop.send(true);
-        for thread in
-            std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner))
-        {
+        for thread in std::mem::take(&mut *self.threads.lock()) {
             // An executor that panicked has been reported by the panic hook.
             drop(thread.join());
         }

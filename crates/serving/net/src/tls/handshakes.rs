@@ -5,8 +5,9 @@
 //! other clients.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// The set of handshakes in progress.
@@ -36,14 +37,10 @@ impl Handshakes {
         Self { max: max.max(1), open: Arc::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes a slot for a handshake, displacing the oldest handshake if no slot is free.
     pub(super) fn enter(&self) -> Slot {
         let (sender, ended) = oneshot::channel();
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if open.handshakes.len() >= self.max {
             open.handshakes.pop_first();
         }
@@ -56,7 +53,7 @@ impl Handshakes {
     /// The number of handshakes in progress.
     #[cfg(test)]
     pub(super) fn count(&self) -> usize {
-        self.lock().handshakes.len()
+        self.open.lock().handshakes.len()
     }
 }
 
@@ -70,6 +67,6 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.handshakes.lock().handshakes.remove(&self.number);
+        self.handshakes.open.lock().handshakes.remove(&self.number);
     }
 }
