@@ -45,9 +45,6 @@ pub struct Claims {
 /// Why a token is invalid, or cannot be signed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Error {
-    /// The configured signing algorithm is unknown.
-    #[error("auth: invalid auth signature method")]
-    Method,
     /// No key was given.
     #[error("auth: missing key data")]
     MissingKey,

@@ -1,7 +1,6 @@
 //! The signing algorithms of JSON Web Tokens, under their standard names.
 
 use aws_lc_rs::hmac;
-use aws_lc_rs::rsa;
 use aws_lc_rs::signature::{self, EcdsaSigningAlgorithm, RsaEncoding, VerificationAlgorithm};
 
 /// A signing algorithm.
@@ -43,7 +42,7 @@ pub(crate) enum Family {
     Edwards,
 }
 
-const ALL: [(&str, Method); 13] = [
+pub(crate) const ALL: [(&str, Method); 13] = [
     ("HS256", Method::Hs256),
     ("HS384", Method::Hs384),
     ("HS512", Method::Hs512),
@@ -68,11 +67,6 @@ impl Method {
     /// The standard name of the algorithm, such as `RS256`.
     pub fn name(self) -> &'static str {
         ALL.iter().find(|(_, known)| *known == self).map_or("", |(name, _)| name)
-    }
-
-    /// All supported algorithms.
-    pub fn all() -> impl Iterator<Item = Self> {
-        ALL.iter().map(|(_, method)| *method)
     }
 
     pub(crate) fn family(self) -> Family {
@@ -109,6 +103,3 @@ impl Method {
         }
     }
 }
-
-/// `aws-lc-rs` defines RSA key pairs in a different module than their padding schemes.
-pub(crate) type RsaKeyPair = rsa::KeyPair;

@@ -4,11 +4,11 @@ use std::sync::LazyLock;
 
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::KeySize;
-use aws_lc_rs::signature::KeyPair as _;
+use aws_lc_rs::signature::{KeyPair as _, RsaKeyPair};
 use base64::prelude::BASE64_STANDARD;
 
 use super::*;
-use crate::method::{Family, RsaKeyPair};
+use crate::method::{ALL, Family};
 
 fn pem(label: &str, der: &[u8]) -> Vec<u8> {
     let body = BASE64_STANDARD.encode(der);
@@ -54,7 +54,7 @@ fn claims() -> Claims {
 
 #[test]
 fn every_method_signs_and_checks() {
-    for method in Method::all() {
+    for (_, method) in ALL {
         let [(public, private), (stranger, other)] = two_pairs(method);
         let keys = Keys::read(method, &public, &private).unwrap();
         let token = keys.sign(&claims()).unwrap();
