@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use base::MemberId;
 use bytes::Bytes;
-use config::{Config, InitialCluster};
+use config::{Config, Discovery, InitialCluster};
 use proto::mvccpb::KeyValue;
 use thiserror::Error;
 
@@ -69,9 +69,8 @@ pub(crate) async fn join(config: &Config, own: InitialCluster) -> Result<Initial
     let cluster = match registry.join(own.to_string()).await {
         Ok(cluster) => cluster,
         Err(error) => {
-            line(logging::error("discovery failed to join cluster"), config)
-                .text("error", &error)
-                .emit();
+            let line = registry.line(logging::error("discovery failed to join cluster"));
+            line.text("error", &error).emit();
             let reason = format!("failed to join discovery cluster ({error})");
             logging::warn("failed to bootstrap; discovery token was already used")
                 .field("discovery-token", &config.discovery.token)
@@ -85,19 +84,12 @@ pub(crate) async fn join(config: &Config, own: InitialCluster) -> Result<Initial
             return Err(reason);
         }
     };
-    line(logging::info("discovery joined cluster successfully"), config)
-        .text("cluster", &cluster)
-        .emit();
+    let line = registry.line(logging::info("discovery joined cluster successfully"));
+    line.text("cluster", &cluster).emit();
     if cluster.check_joining(config).is_err() {
         return Err(format!("discovery cluster {cluster} has duplicate url"));
     }
     Ok(cluster)
-}
-
-/// Adds the token and endpoint fields that every log line about v3 discovery carries.
-fn line(line: logging::Line, config: &Config) -> logging::Line {
-    line.field("discovery-token", &config.discovery.token)
-        .field("discovery-endpoints", &config.discovery.endpoints.join(","))
 }
 
 struct Registry<'a> {
@@ -266,8 +258,10 @@ impl<'a> Registry<'a> {
         Ok(())
     }
 
+    /// Adds the token and endpoint fields that every log line about v3 discovery carries.
     fn line(&self, line: logging::Line) -> logging::Line {
-        self::line(line, self.config)
+        let Discovery { token, endpoints, .. } = &self.config.discovery;
+        line.field("discovery-token", token).field("discovery-endpoints", &endpoints.join(","))
     }
 }
 

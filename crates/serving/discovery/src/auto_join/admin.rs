@@ -130,16 +130,17 @@ impl Admin {
     /// Explains an error of the cluster.
     fn failure(&self, status: &Status) -> Failure {
         let (text, user) = (status.message(), self.password.user());
-        if is(status, &Rejected::TooManyLearners) {
+        // Compare by message, because the status codes differ between versions of etcd.
+        if Rejected::TooManyLearners.is(text) {
             Failure::TooManyLearners
-        } else if is(status, &Rejected::AuthFailed) {
+        } else if Rejected::AuthFailed.is(text) {
             Failure::Other(format!(
                 "the password of user {user} is wrong; correct --auto-join-password-file or \
                  --auto-join-user"
             ))
-        } else if is(status, &Rejected::PermissionDenied) {
+        } else if Rejected::PermissionDenied.is(text) {
             Failure::Other(format!("{text}; grant the role root to user {user}"))
-        } else if is(status, &Rejected::Unhealthy) {
+        } else if Rejected::Unhealthy.is(text) {
             Failure::Other(format!(
                 "{text}; the cluster accepts the change once its other voters have been connected \
                  for 5 s, so start or remove those that are down"
@@ -152,15 +153,10 @@ impl Admin {
     }
 }
 
-/// Compares by message, because the status codes differ between versions of etcd.
-fn is(status: &Status, rejected: &Rejected) -> bool {
-    status.message() == rejected.status().1
-}
-
 /// Whether a login could help. A client certificate may name no user, or a user without the role.
 fn lacks_credentials(status: &Status) -> bool {
     let refusals = [Rejected::UserEmpty, Rejected::UserNotFound, Rejected::PermissionDenied];
-    refusals.iter().any(|rejected| is(status, rejected))
+    refusals.iter().any(|rejected| rejected.is(status.message()))
         || rpc::status::OUTDATED_TOKEN.contains(&status.message())
 }
 
