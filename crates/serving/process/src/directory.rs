@@ -8,7 +8,6 @@
 //!
 //! *Contract.* `CheckDirPermission` and `IsDirWriteable` in `client/pkg/fileutil` of etcd v3.7.
 
-use std::fmt;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -22,17 +21,12 @@ use storage::datadir::DataDir;
 const PRIVATE: u32 = 0o700;
 
 /// Why a path cannot be the data directory.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}; {remedy}")]
 pub struct Unusable {
     cause: String,
     /// What to do instead.
     pub remedy: String,
-}
-
-impl fmt::Display for Unusable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; {}", self.cause, self.remedy)
-    }
 }
 
 /// Warns if other users can read the data directory. Fails if the path is too deep, or if
