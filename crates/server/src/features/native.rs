@@ -155,7 +155,7 @@ impl Native {
         let (mut others, is_marked) = (other_members(&core.member), core.store.is_native());
         let answers = self.answers.lock();
         others.retain(|(id, _)| {
-            let since = connected_since(core, *id);
+            let since = core.member.connected_since(*id);
             let is_current = |answer: &Answer| answer.is_marked && answer.connected_since == since;
             !is_marked || (since.is_some() && !answers.get(id).is_some_and(is_current))
         });
@@ -190,7 +190,7 @@ impl Native {
     async fn ask(&self, core: &Core, members: &[Address]) -> Result<(), NotReady> {
         let Some(client) = core.member.peers() else { return Ok(()) };
         let connections: BTreeMap<_, _> =
-            members.iter().map(|(id, _)| (*id, connected_since(core, *id))).collect();
+            members.iter().map(|(id, _)| (*id, core.member.connected_since(*id))).collect();
         let reported = peers::versions(&client, members, ASK_TIMEOUT).await;
         let (mut answers, mut result) = (self.answers.lock(), Ok(()));
         for (id, versions) in reported {
@@ -243,11 +243,6 @@ enum NotReady {
     /// The problem may resolve itself soon, so a retry makes sense.
     Temporary(String),
     Permanent(String),
-}
-
-/// When the current connection to a member was established.
-pub(crate) fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
-    core.member.transport()?.active_since(id)
 }
 
 /// Polls the other members to keep the readiness current. A member that does not respond does not

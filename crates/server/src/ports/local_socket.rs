@@ -98,8 +98,7 @@ impl LocalSocket {
     fn is_serving(&self) -> bool {
         let status = self.member.status();
         // A learner has no election timeout, so it never forgets a lost leader.
-        let is_connected =
-            || self.member.transport().and_then(|it| it.active_since(status.leader)).is_some();
+        let is_connected = || self.member.connected_since(status.leader).is_some();
         self.is_ready.load(Ordering::Relaxed)
             && status.leader != MemberId::NONE
             && (!status.is_learner || is_connected())

@@ -200,7 +200,6 @@ pub(crate) fn network(config: &Config, dial: Arc<dyn Dial>, runtime: Handle) -> 
         timeouts: peer_timeouts(config),
         runtime,
         known: Vec::new(),
-        version: peer::Version::ETCD,
     }
 }
 

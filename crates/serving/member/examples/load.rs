@@ -126,7 +126,6 @@ fn start(root: &Path) -> (Vec<Member>, Vec<Executors>) {
             timeouts: peer::ConnectionTimeouts::default(),
             runtime: runtime.clone(),
             known: Vec::new(),
-            version: peer::Version::ETCD,
         };
         let config = config(root.join(&own.name), &own.name, &founders, network);
         let disk: Arc<dyn disk::Disk> = Arc::new(disk::Real);

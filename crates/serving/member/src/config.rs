@@ -37,7 +37,7 @@ pub enum Beginning {
 }
 
 /// The configuration of a member.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct MemberConfig {
     /// The data directory.
     pub dir: DataDir,

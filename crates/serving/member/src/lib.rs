@@ -285,7 +285,7 @@ impl Member {
                 id,
                 cluster,
                 urls: network.urls,
-                version: network.version,
+                version: peer::Version::ETCD,
                 min_cluster_version: peer::Version::OLDEST_PEER,
                 dial: network.dial,
                 dial_timeout: config.election() + base::limits::PEER_DIAL_TIMEOUT_EXTRA,
@@ -393,6 +393,11 @@ impl Member {
     /// The connections to other members; `None` for a member without a network.
     pub fn transport(&self) -> Option<&Transport> {
         self.0.transport.as_ref()
+    }
+
+    /// When the current connection to a member was established.
+    pub fn connected_since(&self, id: MemberId) -> Option<Instant> {
+        self.transport()?.active_since(id)
     }
 
     /// A client for requests to other members outside of raft; `None` without a network.
@@ -717,9 +722,8 @@ impl Member {
     /// Waits until this member is removed from the cluster.
     pub async fn removed(&self) {
         let mut removed = self.0.links.removed.subscribe();
-        if removed.wait_for(|removed| *removed).await.is_err() {
-            std::future::pending::<()>().await;
-        }
+        // This cannot fail, because `self` holds the sender.
+        let _removed = removed.wait_for(|removed| *removed).await;
     }
 
     /// Announces that this member is about to stop. If it is the leader, transfers leadership, and

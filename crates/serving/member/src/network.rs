@@ -72,14 +72,6 @@ pub struct Network {
     pub runtime: Handle,
     /// The members learned during bootstrap, used until this member's database contains them.
     pub known: Vec<(MemberId, Vec<String>)>,
-    /// The version that this server announces to other members.
-    pub version: peer::Version,
-}
-
-impl std::fmt::Debug for Network {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Network").field("urls", &self.urls).finish_non_exhaustive()
-    }
 }
 
 /// Receives the messages of other members.
@@ -292,27 +284,22 @@ async fn save(
         let written = fill(&*files.disk, reception.path(), arriving);
         reception.finish(written, SERVER_VERSION).map_err(|error| error.to_string())
     });
-    let mut broken = None;
-    let mut wanted = true;
-    while wanted && let Some(piece) = body.next().await {
-        match piece {
-            // Sending fails only if the writer has failed, and the writer returns the error.
-            Ok(bytes) => wanted = pieces.send(Piece::Data(bytes)).await.is_ok(),
-            Err(error) => {
-                broken = Some(error.to_string());
-                break;
-            }
+    let received = forward(&mut body, pieces).await;
+    let written = writing.await.map_err(|error| error.to_string())?;
+    received.and(written)
+}
+
+/// Passes the body of a snapshot to the writer of its file.
+async fn forward(body: &mut SnapshotBody, pieces: mpsc::Sender<Piece>) -> Result<(), String> {
+    while let Some(piece) = body.next().await {
+        let bytes = piece.map_err(|error| error.to_string())?;
+        // Sending fails only if the writer has failed, and the writer returns the error.
+        if pieces.send(Piece::Data(bytes)).await.is_err() {
+            return Ok(());
         }
     }
-    if broken.is_none() && wanted {
-        drop(pieces.send(Piece::End).await);
-    }
-    drop(pieces);
-    let written = writing.await.map_err(|error| error.to_string())?;
-    match broken {
-        Some(broken) => Err(broken),
-        None => written,
-    }
+    drop(pieces.send(Piece::End).await);
+    Ok(())
 }
 
 /// Writes the chunks to a file and syncs it. Returns `None` if the sender disconnects early.

@@ -65,7 +65,7 @@ pub(super) async fn watch(core: Arc<Core>) {
             continue;
         }
         let others = other_members(&core.member).into_iter();
-        let links: Vec<_> = others.map(|(id, _)| (id, connected_since(&core, id))).collect();
+        let links: Vec<_> = others.map(|(id, _)| (id, core.member.connected_since(id))).collect();
         if links != known {
             (known, retry) = (links, POLL);
         } else if Instant::now() < due {
@@ -96,10 +96,6 @@ async fn interval(core: &Core) -> Duration {
         }
     }
     INTERVAL
-}
-
-fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
-    core.member.transport()?.active_since(id)
 }
 
 /// Updates the report. Returns whether all members agree, or `None` if a round has failed.

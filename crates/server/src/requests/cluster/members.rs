@@ -25,8 +25,7 @@ fn check(
         return Ok(());
     }
     let members = core.store.members();
-    let connected =
-        |id| crate::features::native::connected_since(core, id).map(|since| since.elapsed());
+    let connected = |id| core.member.connected_since(id).map(|since| since.elapsed());
     ask(&Sight { members: &members, own: core.member.id(), connected: &connected })
 }
 
