@@ -2,7 +2,7 @@
 //! Entry points reach this state only through `pipeline`.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use base::limits::SNAPSHOTS_SERVED_MAX;
 use config::Config;
@@ -24,7 +24,7 @@ use crate::features::rehearsal::Rehearsal;
 use crate::features::top::Top;
 use crate::resources::certificates::Certificates;
 use crate::resources::disk_space::DiskSpace;
-use crate::resources::memory::Memory;
+use crate::resources::memory::{self, Memory};
 use crate::settings::start_error::StartError;
 use crate::state::core::Core;
 
@@ -61,11 +61,11 @@ pub(crate) struct Api {
     pub(crate) auditor: Option<Arc<Auditor>>,
     /// The limits on users and prefixes, if `--limits` is set.
     pub(crate) limits: Option<Arc<Limits>>,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) memory: Memory,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) certificates: Arc<Certificates>,
     /// The continuous backup, if `--backup-to` is set.
-    pub(crate) backup: Option<Arc<backup::Service>>,
+    pub(crate) backup: Option<backup::Service>,
     /// Limits the number of calls that wait for a lock or an election.
     pub(crate) lock_waiters: Semaphore,
     /// Each waiter holds a receiver until its key is kept or deleted. A stop waits for them.
@@ -85,7 +85,7 @@ pub(crate) struct Api {
     /// The recent state of all members.
     pub(crate) overview: Overview,
     /// What the witnesses know of other histories. It never changes the member's health.
-    pub(crate) reports: Arc<Mutex<Reports>>,
+    pub(crate) reports: Mutex<Reports>,
     /// What would keep this member from coming back. It never changes the member's health either.
     pub(crate) rehearsal: Rehearsal,
     pub(crate) future_watches: Arc<FutureWatches>,
@@ -104,49 +104,23 @@ impl Api {
         core: Arc<Core>,
         guards: Guards,
         backup: Option<backup::Service>,
-        memory_limit: Option<u64>,
         executors: &[Executor],
         tls: Tls,
         config: &Config,
-    ) -> Self {
+    ) -> Arc<Self> {
         let Guards { auth, auditor, limits } = guards;
-        let (limits, backup) = (limits.map(Arc::new), backup.map(Arc::new));
         let capacities = &core.options.capacities;
-        let memory = Arc::new(Memory::new(memory_limit, capacities, Arc::clone(&core.store)));
-        let disk_space = Arc::<DiskSpace>::default();
+        let memory = Memory::new(memory::limit(config), capacities, Arc::clone(&core.store));
         let tls = Arc::new(tls);
-        let certificates = Arc::new(Certificates::new(Arc::clone(&tls)));
-        let others = show_others(
-            Arc::clone(&core),
-            auditor.clone(),
-            limits.clone(),
-            memory.clone(),
-            disk_space.clone(),
-            certificates.clone(),
-            backup.clone(),
-        );
-        let reports = Arc::<Mutex<Reports>>::default();
-        let counted = Arc::clone(&reports);
-        let scraped = Arc::new(Scraped {
-            member: core.member.clone(),
-            store: Arc::clone(&core.store),
-            metrics: Arc::clone(&core.metrics),
-            are_calls_timed: core.options.are_calls_timed,
-            gates: core.options.gates.clone(),
-            others: Box::new(move |page| {
-                others(page);
-                overview_state::reports::show(&counted.lock(), page);
-            }),
-        });
-        Self {
+        Arc::new_cyclic(|api| Self {
+            scraped: Arc::new(scraped(&core, api.clone())),
             core,
-            scraped,
             auth,
             auditor,
-            limits,
+            limits: limits.map(Arc::new),
             memory,
-            disk_space,
-            certificates,
+            disk_space: Arc::default(),
+            certificates: Arc::new(Certificates::new(Arc::clone(&tls))),
             backup,
             lock_waiters: Semaphore::new(LOCK_WAITERS_MAX),
             keepalive_streams: tokio::sync::watch::Sender::new(()),
@@ -158,23 +132,14 @@ impl Api {
             top: Top::default(),
             rehearsal: Rehearsal::new(Arc::clone(&tls)),
             overview: Overview::new(tls, config),
-            reports,
+            reports: Mutex::default(),
             future_watches: Arc::default(),
-        }
+        })
     }
-}
 
-/// Adds the metrics that the server keeps outside `telemetry` to `/metrics`.
-fn show_others(
-    core: Arc<Core>,
-    auditor: Option<Arc<Auditor>>,
-    limits: Option<Arc<Limits>>,
-    memory: Arc<Memory>,
-    disk_space: Arc<DiskSpace>,
-    certificates: Arc<Certificates>,
-    backup: Option<Arc<backup::Service>>,
-) -> Box<dyn Fn(&mut Page) + Send + Sync> {
-    Box::new(move |page| {
+    /// Adds the metrics that the server keeps outside `telemetry` to `/metrics`.
+    fn show(&self, page: &mut Page) {
+        let core = &self.core;
         core.divergence.show(&core.store.members(), page);
         let help = "Time for which the oldest expired lease has waited for its revocation.";
         let backlog = core.store.lessor().backlog(core.now());
@@ -183,15 +148,15 @@ fn show_others(
         page.gauge("quorate_restore_flag_set", help, f64::from(core.options.has_restore_flag));
         let help = "1 if the member runs with --replica, otherwise 0.";
         page.gauge("quorate_replica_flag_set", help, f64::from(core.options.has_replica_flag));
-        memory.show(page);
-        disk_space.show(page);
-        certificates.show(page);
-        backup.iter().for_each(|backup| backup.show(page));
-        if let Some(auditor) = &auditor {
+        self.memory.show(page);
+        self.disk_space.show(page);
+        self.certificates.show(page);
+        self.backup.iter().for_each(|backup| backup.show(page));
+        if let Some(auditor) = &self.auditor {
             let help = "Audit log lines that were lost.";
             page.count("quorate_audit_lines_lost_total", help, &[], auditor.lost());
         }
-        if let Some(limits) = &limits {
+        if let Some(limits) = &self.limits {
             let help = "Requests rejected by a user's rate limit or a prefix's storage limit.";
             page.counter("quorate_requests_limited_total", help, &limits.refused);
             limits.each_account(|user, requests| {
@@ -206,7 +171,20 @@ fn show_others(
                 page.sample(name, help, Kind::Gauge, &labels, bytes as f64);
             });
         }
-    })
+        overview_state::reports::show(&self.reports.lock(), page);
+    }
+}
+
+/// The data sources of `/metrics`. `api` is weak, because it owns them.
+fn scraped(core: &Core, api: Weak<Api>) -> Scraped {
+    Scraped {
+        member: core.member.clone(),
+        store: Arc::clone(&core.store),
+        metrics: Arc::clone(&core.metrics),
+        are_calls_timed: core.options.are_calls_timed,
+        gates: core.options.gates.clone(),
+        others: Box::new(move |page| api.upgrade().iter().for_each(|api| api.show(page))),
+    }
 }
 
 #[cfg(test)]

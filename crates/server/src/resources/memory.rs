@@ -151,11 +151,7 @@ impl Share {
 /// The memory budget of a member.
 pub(crate) struct Memory {
     limit_bytes: Option<usize>,
-    buffer_bytes_max: usize,
-    budget_bytes_max: usize,
-    buffer_hold: Duration,
-    /// How long smaller selections may overtake a selection that is waiting.
-    passing_max: Duration,
+    capacities: Capacities,
     store: Arc<Shared>,
     /// The shares, indexed by [`Purpose`].
     shares: [Share; 4],
@@ -170,16 +166,13 @@ impl Memory {
     pub(crate) fn new(limit: Option<u64>, capacities: &Capacities, store: Arc<Shared>) -> Self {
         let memory = Self {
             limit_bytes: limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
-            buffer_bytes_max: capacities.buffer_bytes,
-            budget_bytes_max: capacities.budget_bytes_max,
-            buffer_hold: capacities.buffer_hold,
-            passing_max: capacities.contended_stall_max,
+            capacities: capacities.clone(),
             store,
             shares: std::array::from_fn(|_| Share::new()),
             refused: Counter::default(),
             blocks: BlockCache::new(BLOCK_BYTES, SPARE_BLOCKS_MAX),
         };
-        memory.shares[Purpose::Buffer as usize].resize(memory.buffer_bytes_max);
+        memory.shares[Purpose::Buffer as usize].resize(capacities.buffer_bytes);
         memory.resize();
         memory
     }
@@ -203,7 +196,7 @@ impl Memory {
     }
 
     fn budget_bytes(&self) -> usize {
-        self.left_for_clients(MEMORY_OWN_BYTES).min(self.budget_bytes_max)
+        self.left_for_clients(MEMORY_OWN_BYTES).min(self.capacities.budget_bytes_max)
     }
 
     /// Recomputes the shares, because the budget shrinks as the key index grows.
@@ -215,7 +208,7 @@ impl Memory {
         self.store.hub().memory().set_limit(eighth);
         let [selections, buffers, sorts, snapshots] = &self.shares;
         selections.resize(2 * eighth);
-        buffers.resize(self.buffer_bytes_max.min(2 * eighth));
+        buffers.resize(self.capacities.buffer_bytes.min(2 * eighth));
         sorts.resize(2 * eighth);
         snapshots.resize(eighth);
     }
@@ -233,7 +226,7 @@ impl Memory {
     /// Whether a buffer that a client has held for this long must be reclaimed.
     pub(crate) fn is_buffer_overdue(&self, held: Duration) -> bool {
         let factor = if self.is_awaited(Purpose::Buffer) { 1 } else { UNCONTENDED_HOLD_FACTOR };
-        held >= self.buffer_hold * factor
+        held >= self.capacities.buffer_hold * factor
     }
 
     /// Reserves memory if it is available without waiting.
@@ -272,10 +265,11 @@ impl Memory {
         Ok(share.acquire(bytes).await)
     }
 
-    /// Polls for memory without joining the queue, for at most `passing_max`.
+    /// Polls for memory without joining the queue, for as long as smaller selections may overtake
+    /// one that is waiting.
     async fn retry_outside_queue(&self, purpose: Purpose, bytes: usize) -> Option<Reserved> {
         let (since, mut pause) = (Instant::now(), RETRY_PAUSE_MIN);
-        while since.elapsed() < self.passing_max {
+        while since.elapsed() < self.capacities.contended_stall_max {
             tokio::time::sleep(pause).await;
             if let Some(reserved) = self.try_reserve(purpose, bytes) {
                 return Some(reserved);

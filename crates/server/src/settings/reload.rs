@@ -29,7 +29,7 @@ use crate::settings::start_error::StartError;
 const SLOW_REQUEST: Duration = Duration::from_millis(300);
 
 /// The settings that may change while the member runs.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Live {
     /// The durations above which a request is logged as slow.
     pub(crate) thresholds: Arc<Thresholds>,
@@ -41,12 +41,7 @@ pub(crate) struct Live {
 impl Live {
     /// Takes the initial values from `config`. Fails if the compaction retention is invalid.
     pub(crate) fn of(config: &Config) -> Result<Self, StartError> {
-        let live = Self {
-            thresholds: Arc::default(),
-            quota_backend_bytes: AtomicI64::new(0),
-            retention: watch::Sender::new(None),
-            is_retention_given: AtomicBool::new(false),
-        };
+        let live = Self::default();
         live.set(config)?;
         Ok(live)
     }

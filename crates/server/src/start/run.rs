@@ -45,7 +45,6 @@ use crate::ports::stop;
 use crate::requests::api::{Api, Guards};
 use crate::requests::cluster;
 use crate::requests::cluster::confirm::departure;
-use crate::resources::memory;
 use crate::settings::capacities::Capacities;
 use crate::settings::data_dir;
 use crate::settings::refusal::Refusal;
@@ -297,15 +296,8 @@ impl Prepared {
         let (damage, damages) = DamageReporter::new();
         let core =
             Arc::new(Core::new(member.clone(), clock, metrics, options, notifications, damage));
-        let api = Arc::new(Api::new(
-            Arc::clone(&core),
-            self.guards,
-            backup,
-            memory::limit(config),
-            executors.all(),
-            self.tls,
-            config,
-        ));
+        let api =
+            Api::new(Arc::clone(&core), self.guards, backup, executors.all(), self.tls, config);
         let service = Arc::new(Service::new(Arc::clone(&api), config));
         cluster::start(&core, config);
         tasks::start(&api, config, leaderless);
