@@ -16,7 +16,8 @@ use crate::access::auth::CallOrigin;
 use crate::access::rejections;
 use crate::ports::stop::{self, ConnectionGuards};
 use crate::protocols::gateway::Sockets;
-use crate::protocols::http::{self as plain, Offer, Probes, Site};
+use crate::protocols::http::{self as plain, Probes, Site};
+use crate::protocols::services;
 use crate::requests::api::Api;
 use crate::requests::pipeline::Pipeline;
 use crate::state::core::Phase;
@@ -101,13 +102,8 @@ impl Service {
                 let report = |limit| process::log_limit(limit, &self.limits, peer);
                 if port == Port::Grpc || is_shared_without_tls {
                     // Every HTTP/2 request on this connection is gRPC.
-                    let service = |request| {
-                        crate::protocols::services::serve(
-                            self.pipeline.clone(),
-                            origin.clone(),
-                            request,
-                        )
-                    };
+                    let service =
+                        |request| services::serve(self.pipeline.clone(), origin.clone(), request);
                     http2::serve(stream, &first, &limits, service, stopping, &report).await;
                 } else {
                     // With TLS, etcd has Go's HTTP server in front of gRPC.
@@ -123,9 +119,8 @@ impl Service {
     /// Serves a connection of the local socket, which speaks only gRPC.
     pub(crate) async fn serve_local(&self, stream: Stream, stopping: impl Future) {
         let Ok(Opened::Http2(stream, first)) = connection::open(stream).await else { return };
-        let service = |request| {
-            crate::protocols::services::serve(self.pipeline.clone(), CallOrigin::local(), request)
-        };
+        let service =
+            |request| services::serve(self.pipeline.clone(), CallOrigin::local(), request);
         let report = |limit| process::log_limit(limit, &self.limits, RemoteAddress::Unix);
         http2::serve(stream, &first, &self.limits, service, stopping, &report).await;
     }
@@ -140,12 +135,7 @@ impl Service {
     ) -> Response<Body> {
         if port == Port::Client && has_grpc_type(&request.head.headers) {
             let request = request.with_decoded_path();
-            return crate::protocols::services::serve(
-                self.pipeline.clone(),
-                origin.clone(),
-                request,
-            )
-            .await;
+            return services::serve(self.pipeline.clone(), origin.clone(), request).await;
         }
         let (site, request) = (Arc::clone(&self.site), request.into_plain());
         // Boxed, so that this large future does not enlarge the future of every gRPC request.
@@ -170,8 +160,7 @@ async fn respond_plain(
         // Handlers check for this extension to learn that the request came over TLS.
         request.extensions_mut().insert(identity);
     }
-    let offer = if port == Port::Metrics { Offer::Metrics } else { Offer::Client };
-    plain::serve(&site, offer, origin, request).await
+    plain::serve(&site, port, origin, request).await
 }
 
 fn has_grpc_type(headers: &http::HeaderMap) -> bool {

@@ -45,10 +45,7 @@ async fn first(
             continue;
         }
         values.push(&bytes);
-        first = match values.next_value() {
-            Ok(value) => value.map(Ok),
-            Err(error) => Some(Err(error)),
-        };
+        first = values.next_value().transpose();
         if values.waiting() > bytes_max {
             is_over = true;
             values = Values::new();

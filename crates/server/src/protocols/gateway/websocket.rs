@@ -340,14 +340,6 @@ async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
     let _cut = timeout(CLOSE_TIMEOUT, transfer).await;
 }
 
-/// The next event of a websocket.
-enum Next {
-    Read(io::Result<usize>),
-    Part(Option<Bytes>),
-    Taken(bool),
-    Written(io::Result<()>),
-}
-
 /// Passes client messages to the call and response lines to the client, until either side ends.
 /// `too_long` gets the size of a message that exceeds the limit.
 async fn transfer(
@@ -374,37 +366,34 @@ async fn transfer(
             }
             writer.flush().await
         };
-        let next = tokio::select! {
-            written = write, if is_writing => Next::Written(written),
-            part = lines.recv(), if !is_writing => Next::Part(part),
-            permit = sender.reserve(), if !waiting.is_empty() => Next::Taken(
-                permit.map(|permit| waiting.pop_front().map(|it| permit.send(it))).is_ok(),
-            ),
-            read = reader.read_buf(&mut frames.pipe.received), if may_read => Next::Read(read),
-        };
-        let is_from_client = matches!(next, Next::Read(_));
-        let is_open = match next {
-            Next::Part(Some(part)) => frames.send(part),
-            Next::Part(None) => {
-                frames.finish();
-                false
-            }
-            // If the call accepts no more messages, drop them but keep sending the response.
-            Next::Taken(is_taken) => {
-                if !is_taken {
-                    waiting.clear();
-                }
-                true
-            }
-            Next::Read(Ok(1..)) => frames.received(&mut waiting),
-            Next::Read(_) => false,
-            Next::Written(written) => {
+        tokio::select! {
+            written = write, if is_writing => {
                 unwritten = None;
-                written.is_ok()
+                if written.is_err() {
+                    break false;
+                }
             }
-        };
-        if !is_open {
-            break is_from_client;
+            part = lines.recv(), if !is_writing => {
+                let Some(part) = part else {
+                    frames.finish();
+                    break false;
+                };
+                if !frames.send(part) {
+                    break false;
+                }
+            }
+            permit = sender.reserve(), if !waiting.is_empty() => {
+                // If the call accepts no more messages, drop them but keep sending the response.
+                match (permit, waiting.pop_front()) {
+                    (Ok(permit), Some(message)) => permit.send(message),
+                    _ => waiting.clear(),
+                }
+            }
+            read = reader.read_buf(&mut frames.pipe.received), if may_read => {
+                if !matches!(read, Ok(1..)) || !frames.received(&mut waiting) {
+                    break true;
+                }
+            }
         }
     };
     if let Some(size) = frames.too_long {

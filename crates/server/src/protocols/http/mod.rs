@@ -20,6 +20,7 @@ use grpc::{Body, Source};
 use http::{HeaderValue, Method, Response, StatusCode, Version};
 use hyper::Request;
 use process::Access;
+use process::ports::Port;
 use process::rejection::Cause;
 
 use crate::access::auth::CallOrigin;
@@ -40,25 +41,16 @@ pub(crate) struct Site {
     pub(crate) access: Access,
 }
 
-/// The set of endpoints that a port serves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Offer {
-    /// Everything: `--listen-client-urls`, `--listen-client-http-urls`.
-    Client,
-    /// Metrics and health: `--listen-metrics-urls`.
-    Metrics,
-}
-
 /// Serves one HTTP request of a client.
 pub(crate) async fn serve(
     Site { pipeline, probes, access }: &Site,
-    offer: Offer,
+    port: Port,
     origin: CallOrigin,
     mut request: Request<Source>,
 ) -> Response<Body> {
     let Some(path) = Path::of(request.uri()) else { return response::bad_path() };
-    if offer == Offer::Metrics {
-        return probes.serve(offer, &path.route, &mut request).await;
+    if port == Port::Metrics {
+        return probes.serve(port, &path.route, &mut request).await;
     }
     let client = *origin.address();
     // The host whitelist applies only without TLS. With TLS, the certificate proves the host name.
@@ -89,7 +81,7 @@ pub(crate) async fn serve(
         origin.log(rejections::NO_V2, "", |fields| fields);
         v2::not_enabled()
     } else {
-        let response = probes.serve(offer, &path.route, &mut request).await;
+        let response = probes.serve(port, &path.route, &mut request).await;
         if response.status() == StatusCode::NOT_FOUND
             && let Some(cause) = turned_off(pipeline.options(), &path.route)
         {

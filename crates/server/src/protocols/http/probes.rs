@@ -7,10 +7,11 @@ use grpc::plain::{Query, gzip, response};
 use grpc::{Body, Source};
 use http::{HeaderValue, Method, Response, StatusCode, Version, header};
 use hyper::Request;
+use process::ports::Port;
 use telemetry::{metrics, profiles};
 
 use super::peer::{self, version_text};
-use super::{Offer, forwarded, health, vars};
+use super::{forwarded, health, vars};
 use crate::access::auth::lasting;
 use crate::features::exit_report;
 use crate::protocols::cluster_header::CLUSTER_ID;
@@ -31,7 +32,7 @@ impl Probes {
     /// Serves a request on a client or metrics port.
     pub(super) async fn serve(
         &self,
-        offer: Offer,
+        port: Port,
         path: &str,
         request: &mut Request<Source>,
     ) -> Response<Body> {
@@ -48,11 +49,11 @@ impl Probes {
             "/health" => health::health(api, &query).await,
             _ if health::is_probe(path) && is_not_get => response::method_not_allowed("GET"),
             _ if health::is_probe(path) => health::check(api, path, &query).await,
-            "/version" | "/debug/vars" if offer == Offer::Metrics => response::not_found(),
+            "/version" | "/debug/vars" if port == Port::Metrics => response::not_found(),
             "/version" | "/debug/vars" if is_not_get => response::method_not_allowed("GET"),
             "/version" => response::with_type(JSON, version_text(api)),
             "/debug/vars" => vars::variables(api).await,
-            _ if api.options.profiles && offer == Offer::Client && profiles::is_profile(path) => {
+            _ if api.options.profiles && port != Port::Metrics && profiles::is_profile(path) => {
                 profiles::serve(request.uri()).await
             }
             _ => response::not_found(),

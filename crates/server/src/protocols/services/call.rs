@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grpc::method::{Kind, Method};
-use grpc::wire::{Messages, decode};
+use grpc::wire::{Messages, decode, decode_streamed};
 use grpc::{EncodedResponse, Status};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use net::RemoteAddress;
@@ -179,11 +179,24 @@ impl Call {
         }
     }
 
-    /// Records that the client sent an invalid message. That ends the stream, and the metrics count
-    /// the call as cancelled regardless of its actual status.
-    pub(super) fn received_invalid(&mut self) {
-        self.is_end_counted = true;
-        self.finish(Code::Canceled as usize);
+    /// Counts and decodes what was read from a client's stream. Returns the request with its
+    /// message, or `None` at the end of the stream.
+    pub(super) fn receive<M: Shaped>(
+        &mut self,
+        kind: Broken,
+        received: Result<Option<Bytes>, Status>,
+    ) -> Result<Option<(M, Bytes)>, Status> {
+        let received = received.inspect_err(|status| self.stream_failed(kind, status));
+        let Some(message) = received? else { return Ok(None) };
+        self.received(message.len());
+        let request = decode_streamed(&message).inspect_err(|status| {
+            self.stream_failed(kind, status);
+            // An invalid message ends the stream, and the metrics count the call as cancelled
+            // regardless of its actual status.
+            self.is_end_counted = true;
+            self.finish(Code::Canceled as usize);
+        })?;
+        Ok(Some((request, message)))
     }
 
     /// Logs the error that ends the call, if a setting or a limit has caused it. The request is
@@ -202,7 +215,7 @@ impl Call {
     }
 
     /// Counts a failure to receive from a stream, unless the client simply disconnected.
-    pub(super) fn stream_failed(&self, kind: Broken, status: &Status) {
+    fn stream_failed(&self, kind: Broken, status: &Status) {
         if *status != Rejected::Canceled.into() {
             self.pipeline().metrics().broken(kind);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::LeaseId;
 use bytes::Bytes;
-use grpc::wire::{self, Messages};
+use grpc::wire::Messages;
 use grpc::{EncodedResponse, Status};
 use node::requests::plan::ListedKeys;
 use node::requests::{Rejected, lease};
@@ -129,22 +129,11 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
             request = requests.next(), if renewals.len() < RENEWALS_MAX => request,
             () = &mut stop => break Err(stopped()),
         };
-        let message = match request {
-            Ok(Some(message)) => message,
+        let received = stream.call.receive::<LeaseKeepAliveRequest>(Broken::Lease, request);
+        let (request, message) = match received {
+            Ok(Some(received)) => received,
             Ok(None) => break Ok(()),
-            Err(status) => {
-                stream.call.stream_failed(Broken::Lease, &status);
-                break Err(status);
-            }
-        };
-        stream.call.received(message.len());
-        let request: LeaseKeepAliveRequest = match wire::decode_streamed(&message) {
-            Ok(request) => request,
-            Err(status) => {
-                stream.call.stream_failed(Broken::Lease, &status);
-                stream.call.received_invalid();
-                break Err(status);
-            }
+            Err(status) => break Err(status),
         };
         let mut operation = stream.call.operation.sibling();
         let admitted = operation.admit(&request, &message).await.cloned();

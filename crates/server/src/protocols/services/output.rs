@@ -10,6 +10,7 @@ use grpc::{Item, Status};
 use node::requests::Rejected;
 use tokio::sync::{mpsc, watch};
 
+use super::call::Call;
 use crate::requests::pipeline::Pipeline;
 use crate::state::core::Phase;
 
@@ -38,21 +39,17 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn new(
-        pipeline: Pipeline,
-        wants_leader: bool,
-        encoding: Encoding,
-        is_chunked: bool,
-    ) -> (Self, mpsc::Receiver<Item>) {
+    pub(super) fn new(call: &Call, encoding: Encoding) -> (Self, mpsc::Receiver<Item>) {
+        let pipeline = call.pipeline().clone();
         let (items, receiver) = mpsc::channel(ITEMS_MAX);
         let mut leaderless = pipeline.leaderless();
         leaderless.mark_unchanged();
         let phase = pipeline.phase();
         let output = Self {
             pipeline,
-            wants_leader,
+            wants_leader: call.wants_leader(),
             encoding,
-            is_chunked,
+            is_chunked: call.operation.caller().origin().is_chunked(),
             items,
             gathered: BytesMut::new(),
             is_in_message: false,

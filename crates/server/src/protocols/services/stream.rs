@@ -19,9 +19,7 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn new(call: Call, encoding: Encoding) -> (Self, mpsc::Receiver<Item>) {
-        let is_chunked = call.operation.caller().origin().is_chunked();
-        let (output, receiver) =
-            Output::new(call.pipeline().clone(), call.wants_leader(), encoding, is_chunked);
+        let (output, receiver) = Output::new(&call, encoding);
         (Self { call, output }, receiver)
     }
 

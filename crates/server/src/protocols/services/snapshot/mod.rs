@@ -134,7 +134,7 @@ async fn forward(
     while let Some(piece) = pieces.recv().await {
         let piece = piece?;
         let pushing = async {
-            for frame in piece.frames {
+            for frame in piece {
                 sink.push(frame).await?;
             }
             Ok(())

@@ -22,6 +22,9 @@ pub(super) const BLOB_BYTES: usize = 32 * 1024;
 /// The number of bytes that are read from the disk at a time.
 pub(super) const READ_BYTES: usize = 32 * BLOB_BYTES;
 
+/// A piece of an image, as framed messages.
+pub(super) type Piece = Vec<Bytes>;
+
 /// Reads an image and sends its pieces.
 pub(super) struct Producer {
     pub(super) image: Arc<Image>,
@@ -42,58 +45,39 @@ impl Producer {
     }
 
     fn run(self) {
-        let Self { image, version, damage, pieces, gone } = self;
-        let digest = send_pieces(&image, &version, &damage, &pieces);
+        let digest = self.send_pieces();
+        let Self { image, version, pieces, gone, .. } = self;
         drop(image);
         // Signal the release now, because sending the digest may block.
         drop(gone);
         let Some(digest) = digest else { return };
         let blob = Bytes::copy_from_slice(&digest.finalize());
         let last = SnapshotResponse { blob, version, ..SnapshotResponse::default() };
-        let last = Piece { bytes: 0, frames: vec![wire::frame(&last)] };
         // Sending fails only if the receiver was dropped.
-        let _gone = pieces.blocking_send(Ok(last));
+        let _gone = pieces.blocking_send(Ok(vec![wire::frame(&last)]));
     }
-}
 
-/// Sends the pieces of an image and returns its digest. Returns `None` after a read error or if the
-/// receiver was dropped.
-fn send_pieces(
-    image: &Image,
-    version: &str,
-    damage: &DamageReporter,
-    pieces: &mpsc::Sender<Result<Piece, Status>>,
-) -> Option<Sha256> {
-    let (mut digest, mut left) = (Sha256::new(), image.len());
-    while left > 0 {
-        let piece = Piece::read(image, left, version, &mut digest, damage);
-        let bytes = piece.as_ref().map(|piece| piece.bytes).ok();
-        pieces.blocking_send(piece).ok()?;
-        // A read error was just sent to the receiver, and ends the snapshot.
-        left -= bytes?;
+    /// Sends the pieces of the image and returns its digest. Returns `None` after a read error or
+    /// if the receiver was dropped.
+    fn send_pieces(&self) -> Option<Sha256> {
+        let (mut digest, mut left) = (Sha256::new(), self.image.len());
+        while left > 0 {
+            let piece = self.read(&mut left, &mut digest);
+            // A read error is sent to the receiver, and ends the snapshot.
+            let has_failed = piece.is_err();
+            if self.pieces.blocking_send(piece).is_err() || has_failed {
+                return None;
+            }
+        }
+        Some(digest)
     }
-    Some(digest)
-}
 
-/// A piece of an image, as framed messages.
-pub(super) struct Piece {
-    /// The number of image bytes in the piece.
-    pub(super) bytes: u64,
-    pub(super) frames: Vec<Bytes>,
-}
-
-impl Piece {
-    /// Reads the piece that starts `left` bytes before the end of the image, and adds it to the
-    /// digest.
-    fn read(
-        image: &Image,
-        mut left: u64,
-        version: &str,
-        digest: &mut Sha256,
-        damage: &DamageReporter,
-    ) -> Result<Self, Status> {
+    /// Reads the piece that starts `left` bytes before the end of the image, subtracts it from
+    /// `left`, and adds it to the digest.
+    fn read(&self, left: &mut u64, digest: &mut Sha256) -> Result<Piece, Status> {
+        let Self { image, version, damage, .. } = self;
         let total = image.len();
-        let at = total - left;
+        let at = total - *left;
         let bytes = image.read_at(at, READ_BYTES).map_err(|error| damage.unreadable(&error))?;
         if bytes.is_empty() {
             let text = format!("database snapshot ends at {at} of {total} bytes");
@@ -103,12 +87,12 @@ impl Piece {
         let mut frames = Vec::with_capacity(bytes.len().div_ceil(BLOB_BYTES));
         for from in (0..bytes.len()).step_by(BLOB_BYTES) {
             let blob = bytes.slice(from..bytes.len().min(from + BLOB_BYTES));
-            left -= blob.len() as u64;
-            let (version, remaining_bytes) = (version.to_owned(), left);
+            *left -= blob.len() as u64;
+            let (version, remaining_bytes) = (version.clone(), *left);
             let message =
                 SnapshotResponse { remaining_bytes, blob, version, ..SnapshotResponse::default() };
             frames.push(wire::frame(&message));
         }
-        Ok(Self { bytes: bytes.len() as u64, frames })
+        Ok(frames)
     }
 }

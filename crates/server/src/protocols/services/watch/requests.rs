@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use base::Revision;
 use bytes::Bytes;
 use grpc::Status;
-use grpc::wire::{self, Messages};
+use grpc::wire::Messages;
 use node::requests::plan::WatchedKeys;
 use node::requests::watch::WatchStream;
 use node::requests::{Code, Rejected};
@@ -156,17 +156,12 @@ impl Requests {
         session: &mut WatchStream,
         received: Result<Option<Bytes>, Status>,
     ) -> Result<(), Status> {
-        let received = received.inspect_err(|status| call.stream_failed(Broken::Watch, status));
-        let Some(message) = received? else {
+        let Some((request, message)) = call.receive::<WatchRequest>(Broken::Watch, received)?
+        else {
             call.received_end();
             self.is_open = false;
             return Ok(());
         };
-        call.received(message.len());
-        let request: WatchRequest = wire::decode_streamed(&message).inspect_err(|status| {
-            call.stream_failed(Broken::Watch, status);
-            call.received_invalid();
-        })?;
         let create = match &request.request_union {
             Some(RequestUnion::CreateRequest(create)) => create.clone(),
             _ => {
