@@ -330,8 +330,13 @@ impl Drop for Proposal<'_> {
 
 /// The number from which a generator of request or lease IDs counts up.
 pub(crate) fn random_number() -> u64 {
-    let mut bytes = [0; 8];
+    u64::from_le_bytes(random())
+}
+
+/// Returns cryptographically secure random bytes.
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
     let filled = platform::fill_random(&mut bytes);
     filled.expect("the system provides random bytes through getrandom or /dev/urandom");
-    u64::from_le_bytes(bytes)
+    bytes
 }

@@ -22,18 +22,20 @@ impl DamageReporter {
 
     /// The status for a failed read or read-only transaction.
     pub(crate) fn status(&self, error: impl Into<TxnError>) -> Status {
-        match error.into() {
-            TxnError::Refused(error) => Rejected::from(error).into(),
-            TxnError::Read(error) => self.rejected(error).into(),
-        }
+        self.rejected(error).into()
     }
 
     /// Converts a read error to a rejection, and reports the error if it indicates damage.
-    pub(crate) fn rejected(&self, error: ReadError) -> Rejected {
-        if let ReadError::Damaged(damage) = &error {
-            self.report(damage.to_string());
+    pub(crate) fn rejected(&self, error: impl Into<TxnError>) -> Rejected {
+        match error.into() {
+            TxnError::Refused(error) => error.into(),
+            TxnError::Read(error) => {
+                if let ReadError::Damaged(damage) = &error {
+                    self.report(damage.to_string());
+                }
+                error.into()
+            }
         }
-        error.into()
     }
 
     /// The status for a snapshot whose pages cannot be read.

@@ -17,10 +17,9 @@ pub(crate) fn with_newest_view<T, E: Into<TxnError>>(
     let mut tries = 0;
     loop {
         let view = core.store.view();
-        let rejected = match read(&view).map_err(Into::into) {
+        let rejected = match read(&view) {
             Ok(result) => return Ok(result),
-            Err(TxnError::Refused(error)) => error.into(),
-            Err(TxnError::Read(error)) => core.damage.rejected(error),
+            Err(error) => core.damage.rejected(error),
         };
         tries += 1;
         let overtaken = rejected == Rejected::Compacted

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use node::requests::compactor::Compactor;
-use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
+use node::requests::plan::Entry as _;
+use proto::etcdserverpb::CompactionRequest;
 
 use crate::resources::periodic::Ticker;
 use crate::state::core::Core;
@@ -41,9 +42,7 @@ async fn compact_periodically(core: &Core, mut compactor: Compactor) {
         let Some(at) = due.filter(|_| core.member.is_leader()) else { continue };
         let compaction = CompactionRequest { revision: at.get(), physical: false };
         logging::info("starting auto compaction").field("revision", &at.get()).emit();
-        let request =
-            InternalRaftRequest { compaction: Some(compaction), ..InternalRaftRequest::default() };
-        match core.propose(request).await {
+        match core.propose(compaction.into_entry()).await {
             Ok(_) | Err(node::requests::Rejected::Compacted) => {
                 compactor.done(at, core.now());
                 logging::info("completed auto compaction").field("revision", &at.get()).emit();

@@ -12,9 +12,9 @@ use proto::etcdserverpb::{
 use store::auth::{Auth, AuthAnswer, ROOT, TokenDigest, password};
 use store::{ApplyError, Response};
 
-use super::{Authenticator, Tokens, lasting, passwords, unknown};
+use super::{Authenticator, Tokens, lasting, unknown};
 use crate::access::rejections;
-use crate::state::core::Core;
+use crate::state::core::{Core, random};
 
 /// Why `auth enable` fails if certificates name their users by URI, and so cannot name root.
 const NO_ROOT_URI: &str = "root has no password, and no user named by a URI has the role root, so \
@@ -35,7 +35,7 @@ fn random_letters() -> String {
     const UNBIASED_END: u8 = 208;
     let mut word = String::with_capacity(TOKEN_LETTERS);
     while word.len() < TOKEN_LETTERS {
-        let bytes = passwords::random::<{ 2 * TOKEN_LETTERS }>();
+        let bytes = random::<{ 2 * TOKEN_LETTERS }>();
         let letters = bytes.iter().filter(|byte| **byte < UNBIASED_END);
         let letters = letters.map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]));
         word.extend(letters.take(TOKEN_LETTERS - word.len()));

@@ -43,7 +43,6 @@ use passwords::Passwords;
 use signed::Signed;
 
 pub(crate) use caller::{CallOrigin, Caller};
-pub(crate) use passwords::random;
 
 /// The token type that `--auth-token` selects.
 enum Tokens {

@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 
 use super::unknown;
 use crate::resources::pool::Pool;
+use crate::state::core::random;
 
 /// The maximum number of waiting requests. Further requests are rejected.
 const WAITING_MAX: usize = 65_536;
@@ -49,14 +50,6 @@ pub(super) struct Passwords {
     /// The queue slots of each user whose password is being checked, keyed by the stored hash.
     slots: Mutex<BTreeMap<Bytes, Weak<Semaphore>>>,
     waiting: Semaphore,
-}
-
-/// Returns cryptographically secure random bytes.
-pub(crate) fn random<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    let filled = platform::fill_random(&mut bytes);
-    filled.expect("the system provides random bytes through getrandom or /dev/urandom");
-    bytes
 }
 
 impl Passwords {

@@ -23,8 +23,8 @@ use std::time::Duration;
 use backup::{Backup, Mark, Report, Settings, Setup};
 use base::{Clock, LogIndex, MemberId, Revision, Term};
 use config::Config;
+use discovery::peers::readable;
 use member::Member;
-use net::Url;
 use storage::datadir::DataDir;
 use storage::disk::Real;
 use tokio::task::JoinSet;
@@ -207,7 +207,7 @@ async fn poll_members(member: Member, backup: Arc<Backup>) {
 /// Asks one member at each of its URLs in turn. A member without a backup has no report.
 async fn ask(client: peer::Client, id: MemberId, urls: Vec<String>) -> Option<Report> {
     let within = POLL_TIMEOUT / u32::try_from(urls.len()).ok()?.max(1);
-    for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
+    for url in readable(&urls) {
         if let Ok(json) = client.backup_status(&url, within).await
             && let Some(report) = read_report(&json, id)
         {

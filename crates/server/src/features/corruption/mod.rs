@@ -28,9 +28,10 @@ use discovery::peers::readable;
 use net::Url;
 use node::requests::Rejected;
 use node::requests::corrupt::{self, CompactionCheck, NoHash, Peer, PeerHash};
+use node::requests::plan::Entry as _;
 use peer::client::HashError;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use store::{ReadError, View};
 
 use crate::resources::periodic::Ticker;
@@ -241,8 +242,7 @@ fn raise(core: &Arc<Core>, member: MemberId) {
     };
     let core = Arc::clone(core);
     net::spawn(async move {
-        let request = InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
-        if let Err(error) = core.propose(request).await {
+        if let Err(error) = core.propose(alarm.into_entry()).await {
             logging::warn("failed to raise the alarm CORRUPT")
                 .text("member-id", &member)
                 .text("error", &error)

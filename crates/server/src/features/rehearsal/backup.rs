@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use config::Config;
 use discovery::peers::readable;
+use grpc::blocking;
 use peer::client::ClientError;
 use serde::{Deserialize, Serialize};
 use storage::disk::Real;
 use store::Member;
 use tokio::task::JoinSet;
 
-use super::blocking;
 use super::ledger::{Obstacle, Verdict};
 use crate::settings::data_dir;
 
@@ -29,8 +29,7 @@ struct Seen {
 pub(super) async fn check(running: &Config, own: &member::Member, members: &[Member]) -> Verdict {
     let dir = data_dir::of(running).member();
     let path = dir.join(NAME);
-    let Some(Ok(seen)) =
-        blocking(move || storage::record::read::<Option<Seen>>(&Real, &path)).await
+    let Ok(Ok(seen)) = blocking(move || storage::record::read::<Option<Seen>>(&Real, &path)).await
     else {
         return Verdict::Unknown;
     };

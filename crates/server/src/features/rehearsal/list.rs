@@ -8,6 +8,7 @@ use base::{ClusterId, MemberId, Rng};
 use config::{Config, InitialCluster};
 use discovery::peers::readable;
 use discovery::survey::{self, ask_all};
+use grpc::blocking;
 use net::Url;
 use net::places::same_places;
 use node::join::{Joiner, Outcome, Step};
@@ -16,7 +17,6 @@ use node::start::{
 };
 use store::Member;
 
-use super::blocking;
 use super::ledger::{Obstacle, Verdict};
 
 /// The configuration whose list was last found valid. That check may resolve and log names.
@@ -91,7 +91,7 @@ impl Memory {
             let listed = InitialCluster::parse(&next.initial_cluster)?;
             if is_known { Ok(listed) } else { listed.check_founding(&next).map(|()| listed) }
         });
-        let checked = checked.await?.map_err(|error| error.to_string());
+        let checked = checked.await.ok()?.map_err(|error| error.to_string());
         self.0 = key.filter(|_| checked.is_ok());
         Some(checked)
     }

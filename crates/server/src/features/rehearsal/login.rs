@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use config::{AutoJoin, Config};
 use discovery::auto_join::Admin;
+use grpc::blocking;
 use member::Member;
 use node::requests::Rejected;
 use node::start::Failure;
 use process::tls::Tls;
 use store::auth::{Auth, ROOT};
 
-use super::blocking;
 use super::ledger::{Obstacle, Verdict};
 use super::restart::is_pipe;
 use crate::access::auth::Authenticator;
@@ -54,7 +54,7 @@ impl Memory {
             return Verdict::Clear;
         }
         let path = next.auto_join.password_file.clone();
-        let Some((is_pipe, file)) = blocking(move || (is_pipe(&path), fs::metadata(&path))).await
+        let Ok((is_pipe, file)) = blocking(move || (is_pipe(&path), fs::metadata(&path))).await
         else {
             return Verdict::Unknown;
         };
@@ -90,7 +90,7 @@ async fn try_all(
 ) -> Verdict {
     let tls = Arc::clone(tls);
     // TLS files that do not load are an obstacle to any start, and are reported as that.
-    let Some(Ok(dialer)) = blocking(move || tls.dial_clients(&["h2"])).await else {
+    let Ok(Ok(dialer)) = blocking(move || tls.dial_clients(&["h2"])).await else {
         return Verdict::Unknown;
     };
     let (mut refusal, mut silence) = (None, String::new());

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use config::Config;
+use grpc::blocking;
 use member::Member;
 use parking_lot::Mutex;
 use process::tls::Tls;
@@ -134,7 +135,7 @@ impl Rounds<'_> {
         let Self { rehearsal, member, auth, running, list, login } = self;
         rehearsal.note(Concern::Names, names(members));
         let given = Arc::clone(running);
-        let Some((next, verdict)) = blocking(move || restart::rehearse(given)).await else {
+        let Ok((next, verdict)) = blocking(move || restart::rehearse(given)).await else {
             return;
         };
         rehearsal.note(Concern::Restart, verdict);
@@ -152,11 +153,6 @@ impl Rounds<'_> {
         };
         tokio::join!(rejoin, backup);
     }
-}
-
-/// Runs work that reads files or resolves names. Returns `None` if the member is stopping.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(work).await.ok()
 }
 
 /// Finds members with equal names. A member that has been added has no name until it starts.

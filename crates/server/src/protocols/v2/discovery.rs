@@ -13,6 +13,7 @@ use super::form::Form;
 use super::keys::change;
 use super::response::Failure;
 use super::{Call, Demand, refuse_method};
+use crate::state::core::random;
 
 /// The path that creates discovery tokens.
 pub(super) const NEW: &str = "/new";
@@ -38,8 +39,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> Response<Body> {
         let text = format!("size must be a number from 1 to {SIZE_MAX}");
         return plain::error(StatusCode::BAD_REQUEST, &text);
     };
-    let token: String =
-        crate::access::auth::random::<16>().iter().map(|byte| format!("{byte:02x}")).collect();
+    let token: String = random::<16>().iter().map(|byte| format!("{byte:02x}")).collect();
     let token = format!("{DIRECTORY}/{token}");
     match write(call, &token, size).await {
         Ok(()) => plain::with_type(plain::PLAIN, format!("{}/v2/keys{token}", address(call))),

@@ -46,6 +46,11 @@ fn refused<T>(code: StatusCode, text: impl Into<String>) -> Result<T, Refusal> {
     Err((code, text.into()))
 }
 
+/// The refusal for a user or role that does not exist.
+fn missing(kind: &str, name: &str) -> Refusal {
+    (StatusCode::NOT_FOUND, format!("auth: {kind} {name} does not exist."))
+}
+
 /// Converts a rejection from the pipeline to an HTTP status and message.
 pub(super) fn refusal_of(reason: &Rejected) -> Refusal {
     match reason {

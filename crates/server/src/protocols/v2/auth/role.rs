@@ -4,7 +4,7 @@ use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use store::v2::Code;
 
-use super::{ROOT, Refusal, WriteError, body_about, delete, names, refused, write};
+use super::{ROOT, Refusal, WriteError, body_about, delete, missing, names, refused, write};
 use crate::protocols::v2::access;
 use crate::protocols::v2::response::to_json;
 use crate::requests::api::Api;
@@ -93,7 +93,7 @@ pub(super) async fn serve(
         }
         _ => match access::role(api, name) {
             Some(role) => Ok((StatusCode::OK, to_json(&role) + "\n")),
-            None => refused(StatusCode::NOT_FOUND, format!("auth: Role {name} does not exist.")),
+            None => Err(missing("Role", name)),
         },
     }
 }
@@ -126,10 +126,7 @@ async fn change(api: &Api, requested: Role) -> Result<(StatusCode, Role), Refusa
         return refused(StatusCode::BAD_REQUEST, text);
     }
     check_root(&requested.role)?;
-    let Some(old) = access::role(api, &requested.role) else {
-        let text = format!("auth: Role {} does not exist.", requested.role);
-        return refused(StatusCode::NOT_FOUND, text);
-    };
+    let old = access::role(api, &requested.role).ok_or_else(|| missing("Role", &requested.role))?;
     let mut role = old.clone();
     let (grant, revoke) =
         (requested.grant.unwrap_or_default(), requested.revoke.unwrap_or_default());

@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use store::v2::Code;
 
-use super::{ROOT, Refusal, Role, WriteError, body_about, delete, names, refused, write};
+use super::{ROOT, Refusal, Role, WriteError, body_about, delete, missing, names, refused, write};
 use crate::protocols::v2::access;
 use crate::protocols::v2::response::to_json;
 use crate::requests::api::Api;
@@ -81,9 +81,6 @@ pub(super) async fn serve(
 }
 
 fn show_one(api: &Api, name: &str) -> Result<(StatusCode, String), Refusal> {
-    let missing = |what: &str, name: &str| {
-        (StatusCode::NOT_FOUND, format!("auth: {what} {name} does not exist."))
-    };
     let user = access::user(api, name).ok_or_else(|| missing("User", name))?;
     let found = |name: &String| access::role(api, name).ok_or_else(|| missing("Role", name));
     let roles = list_of(&user.roles).iter().map(found).collect::<Result<Vec<_>, _>>()?;
@@ -136,13 +133,9 @@ async fn hash(api: &Api, clear: String) -> Result<String, Refusal> {
 }
 
 async fn update(api: &Api, requested: User) -> Result<User, Refusal> {
-    let Some(old) = access::user(api, &requested.user) else {
-        return refused(
-            StatusCode::NOT_FOUND,
-            format!("auth: User {} does not exist.", requested.user),
-        );
-    };
-    let (name, mut roles) = (&requested.user, BTreeSet::from_iter(list_of(&old.roles)));
+    let name = &requested.user;
+    let old = access::user(api, name).ok_or_else(|| missing("User", name))?;
+    let mut roles = BTreeSet::from_iter(list_of(&old.roles));
     if let Some(role) = list_of(&requested.grant).iter().find(|role| !roles.insert(*role)) {
         let text = format!("auth: Granting duplicate role {role} for user {name}");
         return refused(StatusCode::CONFLICT, text);
