@@ -11,6 +11,7 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 use bytes::Bytes;
 use cli::bar::{Bar, Unit};
 use cli::failure::{Failure, Outcome, fail};
+use cli::flag::Values;
 use cli::output::{print_line, report};
 use explore::Backoff;
 use proto::Rejected;
@@ -66,8 +67,16 @@ pub struct Applied {
     pub(crate) unprinted: Option<Failure>,
 }
 
-/// Asks on the terminal whether to make the previewed changes, and fails unless the user agrees.
-pub async fn confirm() -> Outcome {
+/// Decides whether to make the previewed changes, by `--dry-run` and `--yes`, or else by asking on
+/// the terminal. Says why before it returns false, and fails if the user does not agree.
+pub async fn confirm(values: &Values, has_changes: bool) -> Outcome<bool> {
+    if !has_changes {
+        return print_line("There is nothing to change.").map(|()| false);
+    } else if values.bool("dry-run") {
+        return print_line("Nothing was changed, because this is a dry run.").map(|()| false);
+    } else if values.bool("yes") {
+        return Ok(true);
+    }
     if !io::stdin().is_terminal() {
         return Err(fail("nothing was changed: there is no terminal to confirm on; pass --yes"));
     }
@@ -78,7 +87,7 @@ pub async fn confirm() -> Outcome {
         io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer).map(|_| answer)
     });
     match answer.await {
-        Ok(Ok(answer)) if answer.trim().eq_ignore_ascii_case("yes") => Ok(()),
+        Ok(Ok(answer)) if answer.trim().eq_ignore_ascii_case("yes") => Ok(true),
         _ => Err(fail("nothing was changed: the answer was not \"yes\"")),
     }
 }

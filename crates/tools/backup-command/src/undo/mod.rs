@@ -145,7 +145,11 @@ async fn run(call: &mut Call) -> Outcome {
         Options { keeps_new: values.bool("keep-new"), drops_leases: values.bool("without-leases") };
     let plan = plan::make(&cluster, &past.view, &prefix, 0, options).await?;
     preview(&plan, revision)?;
-    confirm_and_apply(&cluster, &plan, &past.view, values).await
+    if !guarded::confirm(values, !plan.changes.is_empty()).await? {
+        return Ok(());
+    }
+    let applied = guarded::apply(&cluster, &plan.changes, |change| write(&past.view, change));
+    applied.await.conclude(printable)
 }
 
 /// The reason to doubt that `past` is the past of `cluster`, if there is one. `first_revision` is
@@ -161,7 +165,7 @@ async fn find_doubt(
     // Read after the backup was last listed, so that the cluster's own timeline is not ahead of it.
     let header = plan::header(cluster, prefix).await?;
     let present = (base::ClusterId(header.cluster_id), first_revision..=header.revision);
-    let doubt = origin::doubt(source, wanted, present)?;
+    let doubt = origin::judge(&source.history()?, wanted, present);
     let is_refuted = matches!(doubt, Some(Doubt::Fork(_)))
         && !wanted.is_time
         && plan::had(cluster, past, prefix, wanted.revision).await;
@@ -180,26 +184,6 @@ fn refuse_or_warn(doubt: Doubt, values: &Values) -> Outcome {
     }
     report(format!("Warning: {doubt}, {advice}"));
     Ok(())
-}
-
-/// Makes the previewed changes, if the flags or the user confirm them.
-async fn confirm_and_apply(
-    cluster: &Requester,
-    plan: &Plan,
-    past: &View,
-    values: &Values,
-) -> Outcome {
-    if plan.changes.is_empty() {
-        return print_line("There is nothing to change.");
-    }
-    if values.bool("dry-run") {
-        return print_line("Nothing was changed, because this is a dry run.");
-    }
-    if !values.bool("yes") {
-        guarded::confirm().await?;
-    }
-    let applied = guarded::apply(cluster, &plan.changes, |change| write(past, change));
-    applied.await.conclude(printable)
 }
 
 /// The write that makes `change`, with the value in `past`.

@@ -10,8 +10,6 @@ use std::ops::RangeInclusive;
 
 use backup::{TimelineId, history};
 use base::ClusterId;
-use cli::failure::Outcome;
-use utl::backup_source::Source;
 
 const CHECK_FLAGS: &str = "check --endpoints and --backup-from";
 
@@ -34,15 +32,7 @@ pub(super) enum Doubt {
 
 /// The reason to doubt that `wanted` is the past of a cluster, if there is one. `cluster` has its
 /// ID, and its revisions before the wait for the upload and after the last listing.
-pub(super) fn doubt(
-    source: &Source,
-    wanted: Wanted,
-    cluster: (ClusterId, RangeInclusive<i64>),
-) -> Outcome<Option<Doubt>> {
-    Ok(judge(&source.history()?, wanted, cluster))
-}
-
-fn judge(
+pub(super) fn judge(
     history: &history::Archive,
     wanted: Wanted,
     (cluster, revisions): (ClusterId, RangeInclusive<i64>),

@@ -118,13 +118,8 @@ async fn import(call: &mut Call) -> Outcome<Option<Applied>> {
             }
         })?;
     }
-    if changes.is_empty() {
-        return cli::output::print_line("There is nothing to change.").map(|()| None);
-    } else if is_idle {
-        return cli::output::print_line("Nothing was changed, because this is a dry run.")
-            .map(|()| None);
-    } else if !call.values.bool("yes") {
-        guarded::confirm().await?;
+    if !guarded::confirm(&call.values, !changes.is_empty()).await? {
+        return Ok(None);
     }
     let write = |item: &&Item| {
         let (key, value) = (item.key.clone(), Some(value(&import.values, item)?.into()));
