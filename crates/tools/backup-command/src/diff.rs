@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::Flag;
-use cli::output::{print, print_line};
+use cli::output::{SIMPLE_OR_JSON, print, print_line, wants_json};
 use proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 use store::View;
@@ -17,7 +17,6 @@ use crate::moment::Moment;
 use crate::past::Past;
 use crate::subtree::{Subtree, is_same};
 use crate::text::printable;
-use crate::{WRITE_OUT, no_arguments, wants_json};
 
 pub(crate) static DIFF: Command = Command {
     name: "diff",
@@ -37,7 +36,7 @@ JSON output, keys and values are in base64.",
         Flag::int("from-revision", "Earlier revision, instead of --from"),
         Flag::text("to", "", "Later time; the end of the backup if omitted"),
         Flag::int("to-revision", "Later revision, instead of --to"),
-        WRITE_OUT,
+        SIMPLE_OR_JSON,
         SCRATCH_DIR,
     ],
     run: Some(|call| Box::pin(async { run(call) })),
@@ -53,7 +52,7 @@ enum Difference {
 
 fn run(call: &Call) -> Outcome {
     let values = &call.values;
-    no_arguments(call)?;
+    crate::no_arguments(call)?;
     let is_json = wants_json(values)?;
     if !values.changed("from") && !values.changed("from-revision") {
         return Err(bad_args("name the earlier moment with --from or --from-revision"));
@@ -98,22 +97,17 @@ fn compare(
     visit: &mut dyn FnMut(Difference) -> Outcome,
 ) -> Outcome {
     let (mut from, mut to) = (Subtree::new(from, prefix), Subtree::new(to, prefix));
-    while let Some(new) = to.next_up_to(None)? {
-        let mut same_key = None;
-        while let Some(old) = from.next_up_to(Some(&new.key))? {
-            if old.key == new.key {
-                same_key = Some(old);
-            } else {
-                visit(Difference::Removed(old))?;
-            }
+    while let Some(new) = to.next_if(|_| true)? {
+        while let Some(old) = from.next_if(|key| *key < new.key)? {
+            visit(Difference::Removed(old))?;
         }
-        match same_key {
+        match from.next_if(|key| *key == new.key)? {
             None => visit(Difference::Added(new))?,
             Some(old) if is_same(&old, &new) => {}
             Some(old) => visit(Difference::Changed(old, new))?,
         }
     }
-    while let Some(old) = from.next_up_to(None)? {
+    while let Some(old) = from.next_if(|_| true)? {
         visit(Difference::Removed(old))?;
     }
     Ok(())

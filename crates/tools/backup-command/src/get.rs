@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::Flag;
-use cli::output::{print, report};
+use cli::output::{SIMPLE_OR_JSON, print, report, wants_json};
 use prost::Message as _;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
@@ -36,7 +36,7 @@ pub(crate) static GET: Command = Command {
         Flag::bool("keys-only", "Show no values"),
         Flag::bool("print-value-only", "Show no keys; only for the simple format"),
         SCRATCH_DIR,
-        crate::WRITE_OUT,
+        SIMPLE_OR_JSON,
     ],
     run: Some(|call| Box::pin(async { run(call) })),
     ..Command::EMPTY
@@ -49,7 +49,7 @@ fn run(call: &Call) -> Outcome {
     if key.is_empty() && !is_prefix {
         return Err(bad_args("the key is empty; add --prefix to show all keys"));
     }
-    let (is_json, shows_keys) = (crate::wants_json(values)?, !values.bool("print-value-only"));
+    let (is_json, shows_keys) = (wants_json(values)?, !values.bool("print-value-only"));
     if !shows_keys && (is_json || keys_only) {
         return Err(bad_args("--print-value-only goes with neither -w json nor --keys-only"));
     }

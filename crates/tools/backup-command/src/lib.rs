@@ -31,13 +31,8 @@ use std::process::ExitCode;
 
 use cli::command::{Call, Command, Style};
 use cli::failure::{Outcome, bad_args};
-use cli::flag::{Flag, Values};
 use cli::{completion, tool};
 use utl::backup_source::{BACKUP_FROM, EXCLUDE, IDENTITY, TIMELINE};
-
-const WRITE_OUT: Flag = Flag::text("write-out", "simple", "Output format: simple or json")
-    .short('w')
-    .one_of(&["json", "simple"]);
 
 static ROOT: Command = Command {
     name: "backup",
@@ -69,13 +64,8 @@ environment variables as for a member. A time without a zone is local time, as T
 
 /// Runs the command line `args` (without `quorate backup`) and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    tool::exit(args, |line| {
-        let call = tool::read(&ROOT, line).map_err(|failure| {
-            let reason = failure.reason().lines().next().unwrap_or_default();
-            let name = tool::name(&ROOT);
-            bad_args(format!("{reason}; \"{name} help [COMMAND]\" lists the commands and flags"))
-        })?;
-        call.map_or(Ok(()), |call| tool::perform(tool::run(call)))
+    tool::main(&ROOT, args, |reason, name| {
+        bad_args(format!("{reason}; \"{name} help [COMMAND]\" lists the commands and flags"))
     })
 }
 
@@ -89,16 +79,4 @@ fn no_arguments(call: &Call) -> Outcome {
          that has blanks",
         call.command.name
     )))
-}
-
-/// Whether [`WRITE_OUT`] selects JSON. Turns progress off for JSON.
-fn wants_json(values: &Values) -> Outcome<bool> {
-    match values.text(WRITE_OUT.name) {
-        "simple" => Ok(false),
-        "json" => {
-            cli::bar::disable();
-            Ok(true)
-        }
-        other => Err(bad_args(format!("{other:?} is not an output format; use simple or json"))),
-    }
 }

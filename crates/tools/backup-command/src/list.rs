@@ -6,6 +6,7 @@ use backup::{Archive, Parent, Range, Timeline, TimelineId};
 use base::go::human_bytes;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
+use cli::output::{SIMPLE_OR_JSON, wants_json};
 use serde::Serialize;
 use utl::backup_source::{Source, format_time};
 
@@ -20,14 +21,14 @@ history of one cluster; a restored cluster starts a new one.
 
 This needs no secret key. It judges by the names of the objects; \"verify\" reads their content.",
     example: "{tool} list --backup-from s3://bucket/prod",
-    flags: &[crate::WRITE_OUT],
+    flags: &[SIMPLE_OR_JSON],
     run: Some(|call| Box::pin(async { run(call) })),
     ..Command::EMPTY
 };
 
 fn run(call: &Call) -> Outcome {
     crate::no_arguments(call)?;
-    let is_json = crate::wants_json(&call.values)?;
+    let is_json = wants_json(&call.values)?;
     let source = Source::open(&call.values)?;
     let shown = source.named()?.map_or(&source.timelines[..], std::slice::from_ref);
     let timelines = shown.iter().map(|timeline| Summary::of(&source.archive, timeline));

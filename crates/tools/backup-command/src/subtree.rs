@@ -45,8 +45,11 @@ impl<'a> Subtree<'a> {
         Self { view, rest: Some(rest), keys: VecDeque::new() }
     }
 
-    /// Takes the next key with its value. With a `bound`, only a key up to and including that one.
-    pub(crate) fn next_up_to(&mut self, bound: Option<&[u8]>) -> Outcome<Option<KeyValue>> {
+    /// Takes the next key with its value, if `is_wanted` accepts the key.
+    pub(crate) fn next_if(
+        &mut self,
+        is_wanted: impl Fn(&Bytes) -> bool,
+    ) -> Outcome<Option<KeyValue>> {
         if self.keys.is_empty()
             && let Some(request) = self.rest.take()
         {
@@ -55,10 +58,7 @@ impl<'a> Subtree<'a> {
             self.rest = last.map(|last| RangeRequest { key: successor(&last.key), ..request });
             self.keys.extend(rows.into_iter().map(|row| row.key));
         }
-        if self.keys.front().zip(bound).is_some_and(|(key, bound)| &key[..] > bound) {
-            return Ok(None);
-        }
-        self.keys.pop_front().map(|key| get(self.view, key)).transpose()
+        self.keys.pop_front_if(|key| is_wanted(key)).map(|key| get(self.view, key)).transpose()
     }
 }
 

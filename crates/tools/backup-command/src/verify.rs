@@ -13,7 +13,7 @@ use backup::{Archive, Base, Gap, Range, RestoreError, Scratch, Timeline, Timelin
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Values};
-use cli::output;
+use cli::output::{self, SIMPLE_OR_JSON, wants_json};
 use serde::Serialize;
 use storage::disk::Real;
 use utl::backup_source::{SCRATCH_DIR, ScratchDir, Source, format_time, with_progress};
@@ -38,7 +38,7 @@ checked.",
     flags: &[
         Flag::bool("all", "Verify every base of the timeline with its log, and report every gap"),
         SCRATCH_DIR,
-        crate::WRITE_OUT,
+        SIMPLE_OR_JSON,
     ],
     run: Some(|call| Box::pin(async { run(call) })),
     ..Command::EMPTY
@@ -81,7 +81,7 @@ struct Compared {
 fn run(call: &Call) -> Outcome {
     crate::no_arguments(call)?;
     let values = &call.values;
-    let is_json = crate::wants_json(values)?;
+    let is_json = wants_json(values)?;
     let mut report = Report::default();
     let outcome = verify(values, &mut report);
     if let Err(failure) = &outcome {

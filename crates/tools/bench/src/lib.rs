@@ -71,9 +71,8 @@ server that stalls cannot hide it.",
 /// Runs the command line `args` (without the program name) and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     tool::exit(args, |line| {
-        let Some(mut call) = tool::read(&ROOT, line)? else { return Ok(()) };
-        let run = call.command.run.expect("a group of commands only shows its help");
-        tool::perform(run(&mut call)).map_err(|mut failure| {
+        let Some(call) = tool::read(&ROOT, line)? else { return Ok(()) };
+        tool::perform(tool::run(call)).map_err(|mut failure| {
             let hint = hint::of(&failure.text);
             failure.text.extend(hint);
             failure

@@ -74,12 +74,8 @@ the files that it needs. Keep ca.key off the members: its holder can act as any 
 
 /// Runs the command line `args` (without `quorate cert`) and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    tool::exit(args, |line| {
-        let call = tool::read(&ROOT, line).map_err(|failure| {
-            let reason = failure.reason().lines().next().unwrap_or_default();
-            bad_args(format!("{reason}; \"{} help [COMMAND]\" shows the usage", tool::name(&ROOT)))
-        })?;
-        call.map_or(Ok(()), |call| tool::perform(tool::run(call)))
+    tool::main(&ROOT, args, |reason, name| {
+        bad_args(format!("{reason}; \"{name} help [COMMAND]\" shows the usage"))
     })
 }
 

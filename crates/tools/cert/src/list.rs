@@ -6,18 +6,13 @@ use base::time::Timestamp;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cli::command::{Call, Command};
-use cli::failure::{ERROR, Failure, Outcome, bad_args, fail};
-use cli::flag::Flag;
-use cli::output::print_line;
+use cli::failure::{ERROR, Failure, Outcome, fail};
+use cli::output::{SIMPLE_OR_JSON, print_line, wants_json};
 use net::tls::Expiry;
 use serde_json::{Value, json};
 
 use crate::directory::{entries, failed, read};
 use crate::{DAY_SECONDS, DIR, arguments};
-
-const WRITE_OUT: Flag = Flag::text("write-out", "simple", "Output format: simple or json")
-    .short('w')
-    .one_of(&["json", "simple"]);
 
 /// The files of a directory that must contain a certificate.
 const CERTIFICATE_EXTENSIONS: [&str; 2] = ["crt", "cert"];
@@ -39,7 +34,7 @@ The command reads PEM and kubeconfig files of any tool. Below a directory, it re
 end in .crt, .cert, .cer, .pem, .conf or .kubeconfig. The status is \"expiring\" in the last 30
 days. The exit code is 1 if a file cannot be read or no certificate is found.",
     example: "{tool} list\n# The files of kubeadm\n{tool} list /etc/kubernetes",
-    flags: &[WRITE_OUT],
+    flags: &[SIMPLE_OR_JSON],
     run: Some(|call| Box::pin(async { list(call) })),
     ..Command::EMPTY
 };
@@ -47,13 +42,7 @@ days. The exit code is 1 if a file cannot be read or no certificate is found.",
 type Row = (Expiry, PathBuf);
 
 fn list(call: &Call) -> Outcome {
-    let render = match call.values.text(WRITE_OUT.name) {
-        "simple" => as_table,
-        "json" => as_json,
-        other => {
-            return Err(bad_args(format!("{other:?} is not an output format; use simple or json")));
-        }
-    };
+    let render = if wants_json(&call.values)? { as_json } else { as_table };
     let mut paths = arguments(call);
     if paths.is_empty() {
         paths.push(call.values.text(DIR.name).to_owned());

@@ -58,18 +58,14 @@ pub(crate) async fn ask(
             }
         });
     }
-    let (mut answers, mut failures) = (Vec::new(), BTreeSet::new());
-    for result in tasks.join_all().await {
-        match result {
-            Ok(answer) => answers.push(answer),
-            Err(failure) => drop(failures.insert(failure)),
-        }
-    }
+    let results = tasks.join_all().await;
+    let cause = results.iter().filter_map(|result| result.as_ref().err()).min().cloned();
+    let mut answers: Vec<_> = results.into_iter().flatten().collect();
     if !answers.is_empty() {
         answers.sort_by(|a, b| a.endpoint.cmp(&b.endpoint));
         return Ok(Ok(answers));
     }
-    let cause = failures.pop_first().unwrap_or_else(|| "no address uses https".to_owned());
+    let cause = cause.unwrap_or_else(|| "no address uses https".to_owned());
     let reason = format!("no member has sent its list ({cause})");
     match given {
         [] => Ok(Err(reason)),

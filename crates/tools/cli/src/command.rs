@@ -13,7 +13,6 @@
 //! *Contract.* cobra v1.10.2 `command.go`.
 
 use std::fmt::Display;
-use std::future::Future;
 use std::pin::Pin;
 
 use base::go;

@@ -132,20 +132,13 @@ fn flag_usages(mut flags: Vec<&Flag>) -> String {
     let mut out = String::new();
     for (flag, head) in flags.iter().zip(heads) {
         let _ = write!(out, "{head:width$}   {}", flag.usage);
-        let zero = match flag.kind {
-            Kind::Bool => flag.default == "false",
-            Kind::Int | Kind::Uint | Kind::Uint32 | Kind::Float | Kind::Duration => {
-                flag.default == "0"
-            }
-            Kind::Text | Kind::Words => flag.default.is_empty(),
+        let _ = match (flag.kind, flag.default) {
+            (Kind::Text | Kind::Words, "") | (Kind::Bool, "false") => Ok(()),
+            (Kind::Text, text) => write!(out, " (default {})", go::quote(text.as_bytes())),
+            (Kind::Words, words) => write!(out, " (default [{words}])"),
+            (_, "0") => Ok(()),
+            (_, value) => write!(out, " (default {value})"),
         };
-        if !zero {
-            let _ = match flag.kind {
-                Kind::Text => write!(out, " (default {})", go::quote(flag.default.as_bytes())),
-                Kind::Words => write!(out, " (default [{}])", flag.default),
-                _ => write!(out, " (default {})", flag.default),
-            };
-        }
         out.push('\n');
     }
     out

@@ -4,8 +4,8 @@ use std::io::{self, Read as _, Write as _};
 
 use base::go;
 
-use crate::failure::{self, Failure, Outcome};
-use crate::flag::Values;
+use crate::failure::{self, Failure, Outcome, bad_args};
+use crate::flag::{Flag, Values};
 
 /// A value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +36,23 @@ impl Format {
             "protobuf" => Format::Protobuf,
             _ => return Err(Failure::new(failure::BAD_FEATURE, "unsupported output format")),
         })
+    }
+}
+
+/// `--write-out` for a command that prints only text or JSON.
+pub const SIMPLE_OR_JSON: Flag = Flag::text("write-out", "simple", "Output format: simple or json")
+    .short('w')
+    .one_of(&["json", "simple"]);
+
+/// Whether [`SIMPLE_OR_JSON`] selects JSON. Turns progress off for JSON.
+pub fn wants_json(values: &Values) -> Outcome<bool> {
+    match values.text(SIMPLE_OR_JSON.name) {
+        "simple" => Ok(false),
+        "json" => {
+            crate::bar::disable();
+            Ok(true)
+        }
+        other => Err(bad_args(format!("{other:?} is not an output format; use simple or json"))),
     }
 }
 

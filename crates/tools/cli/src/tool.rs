@@ -66,10 +66,19 @@ fn run_help(call: &mut Call) -> Running<'_> {
     })
 }
 
-/// Runs the subcommand of `root` that `args` name, and returns the exit code. `args` excludes the
-/// program's name.
-pub fn main(root: &'static Command, args: impl Iterator<Item = OsString>) -> ExitCode {
-    exit(args, |line| dispatch(root, line))
+/// Runs a tool that etcd does not have, and returns the exit code. For an invalid command line,
+/// `misused` makes the failure from the first line of the error and the name of the tool.
+pub fn main(
+    root: &'static Command,
+    args: impl Iterator<Item = OsString>,
+    misused: impl FnOnce(&str, &str) -> Failure,
+) -> ExitCode {
+    exit(args, |line| {
+        let call = read(root, line).map_err(|failure| {
+            misused(failure.reason().lines().next().unwrap_or_default(), name(root))
+        })?;
+        call.map_or(Ok(()), |call| perform(run(call)))
+    })
 }
 
 /// Passes `args` to `dispatch`, prints the failure if there is one, and returns the exit code.

@@ -73,13 +73,8 @@ static ROOT: Command = Command {
 
 /// Runs the command line `args`, which begins with `console`, and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    tool::exit(args, |line| {
-        let call = tool::read(&ROOT, line).map_err(|failure| {
-            let reason = failure.reason().lines().next().unwrap_or_default();
-            let name = tool::name(&ROOT);
-            bad_args(format!("{reason}; \"{name} help console\" lists the flags"))
-        })?;
-        call.map_or(Ok(()), |call| tool::perform(tool::run(call)))
+    tool::main(&ROOT, args, |reason, name| {
+        bad_args(format!("{reason}; \"{name} help console\" lists the flags"))
     })
 }
 

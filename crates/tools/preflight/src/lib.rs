@@ -84,13 +84,8 @@ static ROOT: Command = Command {
 
 /// Runs the command line `args`, which begins with `preflight`, and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    tool::exit(args, |line| {
-        let call = tool::read(&ROOT, line).map_err(|failure| {
-            let reason = failure.reason().lines().next().unwrap_or_default();
-            let name = tool::name(&ROOT);
-            not_checked(fail(format!("{reason}; \"{name} help preflight\" lists the flags")))
-        })?;
-        call.map_or(Ok(()), |call| tool::perform(tool::run(call)))
+    tool::main(&ROOT, args, |reason, name| {
+        not_checked(fail(format!("{reason}; \"{name} help preflight\" lists the flags")))
     })
 }
 

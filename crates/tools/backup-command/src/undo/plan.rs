@@ -102,15 +102,10 @@ pub(super) async fn make(
             planner.plan.revision = request.revision;
         }
         for live in &page.kvs {
-            let mut same_key = None;
-            while let Some(old) = past.next_up_to(Some(&live.key))? {
-                if old.key == live.key {
-                    same_key = Some(old);
-                } else {
-                    planner.put_back(old, None).await?;
-                }
+            while let Some(old) = past.next_if(|key| *key < live.key)? {
+                planner.put_back(old, None).await?;
             }
-            match same_key {
+            match past.next_if(|key| *key == live.key)? {
                 Some(old) => planner.put_back(old, Some(live)).await?,
                 None => planner.delete(live),
             }
@@ -121,7 +116,7 @@ pub(super) async fn make(
         (request.key, request.limit) =
             (subtree::successor(&last.key), limit.clamp(1, PAGE_KEYS_MAX));
     }
-    while let Some(old) = past.next_up_to(None)? {
+    while let Some(old) = past.next_if(|_| true)? {
         planner.put_back(old, None).await?;
     }
     Ok(planner.plan)

@@ -15,6 +15,8 @@ mod candidates;
 mod scripts;
 
 use crate::command::{Args, Command};
+use crate::output::print;
+use scripts::script;
 
 pub use candidates::{COMPLETE, COMPLETE_NAMES};
 
@@ -37,7 +39,7 @@ pub const COMPLETION: Command = Command {
               Invoke-Expression ({tool} completion powershell | Out-String)",
     hides_flags: true,
     args: Args::OneOf(&SHELLS),
-    run: Some(|call| Box::pin(async { scripts::print_script(call.root, &call.args[0]) })),
+    run: Some(|call| Box::pin(async { print(script(call.root, &call.args[0]).as_bytes()) })),
     ..Command::EMPTY
 };
 

@@ -10,20 +10,14 @@
 use std::fmt::Write as _;
 
 use crate::command::{Args, Command, inherited, local, names};
-use crate::failure::Outcome;
 use crate::flag::HELP;
-use crate::output::print;
 
-/// Prints the completion script for `shell`.
-pub(super) fn print_script(root: &'static Command, shell: &[u8]) -> Outcome {
-    print(script(root, shell).as_bytes())
-}
-
+/// The completion script for `shell`.
 pub(super) fn script(root: &'static Command, shell: &[u8]) -> String {
     match shell {
         b"zsh" => ZSH.replace("TOOL", root.name),
         b"fish" => FISH.replace("TOOL", root.name),
-        b"powershell" => powershell(root.name, &positions(&[root])),
+        b"powershell" => powershell(root),
         _ => BASH.replace("TOOL", root.name),
     }
 }
@@ -106,50 +100,32 @@ complete -c TOOL -e
 complete -c TOOL -f -a '(__TOOL_complete)'
 "#;
 
-/// A path of commands, and the words that may follow it.
-struct Position {
-    path: String,
-    commands: Vec<&'static str>,
-    /// The flag names, including their dashes.
-    flags: Vec<String>,
-}
-
-impl Position {
-    fn words(&self) -> String {
-        let words = self.commands.iter().copied().chain(self.flags.iter().map(String::as_str));
-        words.collect::<Vec<_>>().join(" ")
-    }
-}
-
-/// The completion positions of the last command of `path` and of all its subcommands.
-fn positions(path: &[&'static Command]) -> Vec<Position> {
+/// Appends the rows of the PowerShell table for the last command of `path` and for all its
+/// subcommands. A row has a path of commands, and the words that may follow it.
+fn add_rows(path: &[&'static Command], out: &mut String) {
     let command = path[path.len() - 1];
-    let mut flags = Vec::new();
-    for flag in local(path).into_iter().chain(inherited(path)).chain([&HELP]) {
-        flags.extend(flag.short.map(|short| format!("-{short}")));
-        flags.push(format!("--{}", flag.name));
-    }
-    let commands = match command.args {
-        Args::OneOf(words) => words.to_vec(),
-        _ => command.commands.iter().filter(|c| !c.hidden).map(|command| command.name).collect(),
+    let children = command.commands.iter().filter(|child| !child.hidden);
+    let mut words: Vec<String> = match command.args {
+        Args::OneOf(words) => words.iter().map(|word| format!("'{word}'")).collect(),
+        _ => children.clone().map(|child| format!("'{}'", child.name)).collect(),
     };
-    let mut all = vec![Position { path: names(path).join(" "), commands, flags }];
-    for child in command.commands.iter().filter(|child| !child.hidden) {
-        all.extend(positions(&[path, &[*child]].concat()));
+    for flag in local(path).into_iter().chain(inherited(path)).chain([&HELP]) {
+        words.extend(flag.short.map(|short| format!("'-{short}'")));
+        words.push(format!("'--{}'", flag.name));
     }
-    all
+    let _ = writeln!(out, "        '{}' = @({})", names(path).join(" "), words.join(", "));
+    for child in children {
+        add_rows(&[path, &[*child]].concat(), out);
+    }
 }
 
-fn powershell(name: &str, positions: &[Position]) -> String {
+fn powershell(root: &'static Command) -> String {
+    let name = root.name;
     let mut out = format!(
         "Register-ArgumentCompleter -Native -CommandName '{name}' -ScriptBlock {{\n    \
          param($wordToComplete, $commandAst, $cursorPosition)\n    $words = @{{\n"
     );
-    for position in positions {
-        let words: Vec<String> =
-            position.words().split(' ').map(|word| format!("'{word}'")).collect();
-        let _ = writeln!(out, "        '{}' = @({})", position.path, words.join(", "));
-    }
+    add_rows(&[root], &mut out);
     let _ = write!(
         out,
         "    }}\n    $at = '{name}'\n    \
