@@ -95,9 +95,10 @@ impl Cluster {
     /// Connects and logs in. A cluster without a quorum is accepted, because the console helps to
     /// examine it.
     pub(crate) async fn connect(settings: Settings) -> Outcome<Self> {
-        let endpoints = Endpoints { all: settings.endpoints.clone(), preferred: 0.into() };
+        let connection = &settings.connection;
+        let endpoints = Endpoints { all: connection.endpoints.clone(), preferred: 0.into() };
         let (login, time_max) =
-            (settings.credentials.clone().map(Login::new), settings.command_timeout);
+            (connection.credentials.clone().map(Login::new), connection.command_timeout);
         let (links, has_logged_in, browser_logins) = Default::default();
         let shared = Arc::new(Shared { settings, links, login, has_logged_in, browser_logins });
         let cluster =
@@ -162,12 +163,12 @@ impl Cluster {
             }
             Arc::clone(links.entry(endpoint.to_owned()).or_default())
         };
-        let Settings { tls, http2, dial_timeout, .. } = self.settings();
-        let target = || match tls.dialer(&[endpoint.to_owned()]) {
+        let Settings { connection, http2, .. } = self.settings();
+        let target = || match connection.tls.dialer(&[endpoint.to_owned()]) {
             Ok(dialer) => Ok(Target::new(endpoint, dialer)),
             Err(error) => Err(ConnectError::Handshake(error.to_string())),
         };
-        link.open(target, http2, *dial_timeout).await
+        link.open(target, http2, connection.dial_timeout).await
     }
 
     /// Succeeds if any endpoint accepts a connection. Otherwise returns the error of each.
@@ -302,18 +303,15 @@ impl Cluster {
         let client = anonymous.send(Effect::Reads, |client| Box::pin(async { Ok(client) })).await;
         if let Ok(client) = client {
             // A login needs a quorum. Without one, the current token may still be valid.
-            let _may_fail = timeout(self.settings().dial_timeout, login.refresh(&client)).await;
+            let time_max = self.settings().connection.dial_timeout;
+            let _may_fail = timeout(time_max, login.refresh(&client)).await;
         }
     }
 }
 
 impl explore::Cluster for Cluster {
-    fn read(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
-        Box::pin(self.unary(Effect::Reads, request))
-    }
-
-    fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
-        let patient = self.for_long_call();
+    fn read(&self, request: EncodedRequest, timeout_min: Duration) -> Pending<'_, Bytes> {
+        let patient = self.with_time_max(self.time_max.max(timeout_min));
         Box::pin(async move { patient.unary(Effect::Reads, request).await })
     }
 

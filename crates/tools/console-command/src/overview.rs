@@ -35,7 +35,8 @@ pub(crate) struct Overview {
 
 impl Overview {
     pub(crate) async fn read(&self, cluster: &Cluster) -> Result<OverviewResponse, Status> {
-        let (now, collector) = (platform::clock::since_epoch(), &cluster.settings().collector);
+        let now = platform::clock::since_epoch();
+        let collector = &cluster.settings().connection.collector;
         let answer = match cluster.ask(&rpc::explorer::OVERVIEW, &OverviewRequest {}).await {
             Err(status) if status.code() == Code::Unimplemented => self.of_etcd(cluster).await,
             // A local socket reports only on its own member, and has no diagnosis.
@@ -86,7 +87,7 @@ impl Overview {
         {
             return is_enabled;
         }
-        let cluster = cluster.with_time_max(cluster.settings().dial_timeout);
+        let cluster = cluster.with_time_max(cluster.settings().connection.dial_timeout);
         let is_enabled = match cluster.ask(&rpc::auth::AUTH_STATUS, &pb::AuthStatusRequest {}).await
         {
             Ok(status) => status.enabled,

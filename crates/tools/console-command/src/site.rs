@@ -98,7 +98,7 @@ impl Site {
             return Ok(no_session("this link was already used, or is not the latest one"));
         };
         let settings = self.cluster.settings();
-        let (endpoints, command) = (&settings.endpoints, settings.command());
+        let (endpoints, command) = (&settings.connection.endpoints, settings.command());
         let session = json!({ "token": token, "endpoints": endpoints, "command": command });
         Ok(response::json(StatusCode::OK, session.to_string()))
     }

@@ -19,7 +19,7 @@ const BACKGROUND_PAUSE: Duration = Duration::from_secs(1);
 /// Prints the first link, and starts the thread that prints the others.
 pub(crate) fn offer_links(site: Arc<Site>, address: SocketAddr) -> Outcome {
     let kind = if site.app.is_read_only { "read-only console" } else { "console" };
-    let endpoints = site.cluster.settings().endpoints.join(", ");
+    let endpoints = site.cluster.settings().connection.endpoints.join(", ");
     report(format!(
         "Serving the {kind} for {endpoints}.\n\
          Open this link, which works once. Press Enter for a new link, or Ctrl-C to stop."

@@ -124,13 +124,8 @@ impl Requester {
 }
 
 impl Cluster for Requester {
-    fn read(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
-        let sent = bounded(self.settings.command_timeout, self.client.send_encoded(request));
-        Box::pin(async { Ok(sent.await?) })
-    }
-
-    fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
-        let timeout = self.settings.command_timeout.max(explore::LONG_READ_TIMEOUT);
+    fn read(&self, request: EncodedRequest, timeout_min: Duration) -> Pending<'_, Bytes> {
+        let timeout = self.settings.command_timeout.max(timeout_min);
         let sent = bounded(timeout, self.client.send_encoded(request));
         Box::pin(async { Ok(sent.await?) })
     }

@@ -45,12 +45,9 @@ pub const LONG_READ_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The connections of one caller to a cluster.
 pub trait Cluster: Send + Sync {
-    /// Sends a request that changes nothing, with the caller's timeout, retries and login.
-    fn read(&self, request: EncodedRequest) -> Pending<'_, Bytes>;
-
-    /// Like [`Cluster::read`], for a request whose duration grows with the number of keys. Its
-    /// timeout is at least [`LONG_READ_TIMEOUT`].
-    fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes>;
+    /// Sends a request that changes nothing, with the caller's retries and login. The caller's
+    /// timeout is raised to `timeout_min`.
+    fn read(&self, request: EncodedRequest, timeout_min: Duration) -> Pending<'_, Bytes>;
 
     /// Returns a client with a valid login, for opening a stream.
     fn client(&self) -> Pending<'_, rpc::Client>;
@@ -64,7 +61,7 @@ pub trait Cluster: Send + Sync {
 
 impl dyn Cluster + '_ {
     async fn call<Q, A>(&self, method: &Method<Unary, Q, A>, request: &Q) -> Result<A, Status> {
-        method.decode(paced(|| self.read(method.encode(request))).await?)
+        method.decode(paced(|| self.read(method.encode(request), Duration::ZERO)).await?)
     }
 }
 
@@ -111,7 +108,7 @@ impl Explorer {
     /// Returns the sizes of the entries of one level. etcd does not reveal the size of the history.
     pub async fn usage(&self, request: &UsageRequest) -> Result<UsageResponse, Status> {
         let method = &rpc::explorer::USAGE;
-        match paced(|| self.cluster.read_long(method.encode(request))).await {
+        match paced(|| self.cluster.read(method.encode(request), LONG_READ_TIMEOUT)).await {
             Err(status) if is_unimplemented(&status) => etcd::usage(self, request).await,
             result => method.decode(result?),
         }

@@ -62,12 +62,11 @@ pub(crate) async fn list(
     explorer: &Explorer,
     request: &ListRequest,
 ) -> Result<ListResponse, Status> {
-    let (cluster, prefix) = (&*explorer.cluster, &request.prefix);
-    let subtree = Subtree::open(cluster, prefix, request.revision, request.serializable).await?;
+    let subtree = explorer.subtree(&request.prefix, request.revision, request.serializable).await?;
     let subtree = subtree.sorted().await?;
     let mut progress = Progress::new(explorer, &subtree, &request.start).await?;
     let mut scan = Scan::new(&subtree, &Span::starting_at(&request.start), true);
-    let level = Level::new(prefix, &request.separator);
+    let level = Level::new(&request.prefix, &request.separator);
     let limit = page_items(request.limit, PAGE_ITEMS);
     let (mut page, mut sizes, mut bytes) = (ListResponse::default(), Sizes::default(), 0);
     while let Some(row) = scan.next().await? {
@@ -98,8 +97,7 @@ pub(crate) async fn usage(
     explorer: &Explorer,
     request: &UsageRequest,
 ) -> Result<UsageResponse, Status> {
-    let cluster = &*explorer.cluster;
-    let subtree = Subtree::open(cluster, &request.prefix, 0, request.serializable).await?;
+    let subtree = explorer.subtree(&request.prefix, 0, request.serializable).await?;
     let subtree = subtree.sorted().await?;
     let mut progress = Progress::new(explorer, &subtree, &request.start).await?;
     let mut scan = Scan::new(&subtree, &Span::starting_at(&request.start), false);
@@ -120,8 +118,7 @@ pub(crate) async fn find(
 ) -> Result<FindResponse, Status> {
     let invalid = |error: PatternError| Status::invalid_argument(error.to_string());
     let mut pattern = Pattern::new(request).map_err(invalid)?;
-    let (cluster, prefix) = (&*explorer.cluster, &request.prefix);
-    let subtree = Subtree::open(cluster, prefix, request.revision, request.serializable).await?;
+    let subtree = explorer.subtree(&request.prefix, request.revision, request.serializable).await?;
     let subtree = subtree.sorted().await?;
     let mut progress = Progress::new(explorer, &subtree, &request.start).await?;
     let keys_only = !pattern.reads_values();
