@@ -17,13 +17,14 @@ use base::go;
 use cli::failure::{Failure, Outcome};
 use cli::{discover, password};
 use hyper::{Method, StatusCode};
+use net::http1::FullResponse as Response;
 use net::tls::{Algorithms, Report, TlsError};
 use net::{Dialer, Proxies};
 use tokio::time::Instant;
 
 use super::command::Call;
 use super::error::{BAD_CONNECTION, Error, SERVER_ERROR, plain};
-use super::http::{Endpoint, Request, Response, Sender};
+use super::http::{Endpoint, Request, Sender};
 use super::members::{self, Member};
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
@@ -213,11 +214,10 @@ impl Client {
     /// client.
     pub(super) async fn fetch(&self, url: &str, path: &str) -> Result<Response, Error> {
         let sender = Sender {
-            dialer: self.sender.dialer.clone(),
-            connect_timeout: self.sender.connect_timeout,
             header_timeout: None,
             credentials: None,
             prints_curl: false,
+            ..self.sender.clone()
         };
         let failed = |reason: String| {
             let page = go::quote(format!("{url}{path}").as_bytes());
@@ -234,7 +234,7 @@ impl Client {
             if response.status / 100 != 3 {
                 return Ok(response);
             }
-            let location = response.location.as_deref();
+            let location = response.header("location");
             let location =
                 location.ok_or_else(|| Error::Other("location header not set".to_owned()))?;
             let next = Endpoint::read(location)

@@ -80,9 +80,8 @@ impl Command {
 pub(super) enum Kind {
     Bool,
     Int,
+    /// A string, or a list of strings if the flag is repeated.
     Text,
-    /// A string flag that may be repeated to form a list.
-    Words,
     Duration,
 }
 
@@ -108,12 +107,21 @@ impl Flag {
         Flag { names, kind: Kind::Text, default: "", usage }
     }
 
+    pub(super) const fn duration(names: &'static [&'static str], usage: &'static str) -> Flag {
+        Flag { names, kind: Kind::Duration, default: "", usage }
+    }
+
+    /// Sets the default that the help shows.
+    pub(super) const fn or(self, default: &'static str) -> Flag {
+        Flag { default, ..self }
+    }
+
     /// The error message if `value` is invalid for this flag. `name` is the name that the user
     /// typed.
     fn validate(&self, name: &str, value: &[u8]) -> Option<String> {
         let text = String::from_utf8_lossy(value);
         let why = match self.kind {
-            Kind::Text | Kind::Words => return None,
+            Kind::Text => return None,
             Kind::Bool => go::parse_bool(&text).err()?.flag_reason(),
             Kind::Int => go::parse_int(&text, 0).err()?.flag_reason(),
             Kind::Duration => go::parse_duration_clamped(&text).err().map(|_| "parse error")?,
@@ -299,11 +307,8 @@ impl Call {
 mod tests {
     use super::*;
 
-    static FLAGS: [Flag; 3] = [
-        Flag::bool(&["recursive", "r"], ""),
-        Flag::int(&["ttl"], ""),
-        Flag { names: &["roles"], kind: Kind::Words, default: "", usage: "" },
-    ];
+    static FLAGS: [Flag; 3] =
+        [Flag::bool(&["recursive", "r"], ""), Flag::int(&["ttl"], ""), Flag::text(&["roles"], "")];
 
     fn words(text: &str) -> Vec<Arg> {
         text.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()

@@ -23,6 +23,7 @@ use net::Dialer;
 use net::dns::LookupError;
 use net::http1::{self, Connection, FullResponse};
 use net::url::{Parts, Scheme, Url};
+use serde::Serialize;
 use store::v2::clean_path;
 
 use super::error::Error;
@@ -111,8 +112,9 @@ impl Request {
     }
 
     /// Sets a JSON body.
-    pub(super) fn json(self, body: String) -> Self {
-        Self { kind: Some("application/json"), body: Some(body.into_bytes()), ..self }
+    pub(super) fn json(self, body: &impl Serialize) -> Self {
+        let body = serde_json::to_vec(body).expect("a request has only strings as keys");
+        Self { kind: Some("application/json"), body: Some(body), ..self }
     }
 
     fn is_wait(&self) -> bool {
@@ -120,18 +122,8 @@ impl Request {
     }
 }
 
-/// A response that has been received completely.
-#[derive(Debug)]
-pub(super) struct Response {
-    pub(super) status: u16,
-    pub(super) body: Bytes,
-    /// The `X-Etcd-Index` header: the store's index when the request arrived.
-    pub(super) index: u64,
-    /// The `Location` header of a redirect.
-    pub(super) location: Option<String>,
-}
-
 /// The dialer, timeouts and credentials for sending requests.
+#[derive(Clone)]
 pub(super) struct Sender {
     pub(super) dialer: Dialer,
     /// The timeout for establishing a connection.
@@ -150,7 +142,7 @@ impl Sender {
         &self,
         endpoint: &Endpoint,
         request: &Request,
-    ) -> Result<Response, Error> {
+    ) -> Result<FullResponse, Error> {
         if self.prints_curl {
             let body = request.body.as_ref();
             let body = body.map_or(String::new(), |body| format!(" -d {}", go::quote(body)));
@@ -176,13 +168,10 @@ impl Sender {
             }
         };
         let response = FullResponse::read(response, RESPONSE_BYTES_MAX).await;
-        let response = response.map_err(|error| match error {
+        response.map_err(|error| match error {
             http1::Error::Broken(_) => Error::Other("unexpected EOF".to_owned()),
             _ => Error::Other("the response exceeds the limit of 1 GiB".to_owned()),
-        })?;
-        let index = response.header("x-etcd-index").and_then(|it| it.parse().ok()).unwrap_or(0);
-        let location = response.header("location").map(str::to_owned);
-        Ok(Response { status: response.status, body: response.body, index, location })
+        })
     }
 
     /// Connects, sends the request and waits for the response headers.

@@ -5,6 +5,7 @@
 use cli::command::Arg;
 use cli::failure::Outcome;
 use hyper::Method;
+use net::http1::FullResponse;
 
 use super::client::Client;
 use super::command::Values;
@@ -128,8 +129,9 @@ impl Client {
 }
 
 /// Decodes a response.
-fn read(response: http::Response) -> Result<Response, Error> {
-    let http::Response { status, body, index, .. } = response;
+fn read(response: FullResponse) -> Result<Response, Error> {
+    let index = response.header("x-etcd-index").and_then(|it| it.parse().ok()).unwrap_or(0);
+    let FullResponse { status, body, .. } = response;
     if !matches!(status, 200 | 201) {
         return Err(match serde_json::from_slice(&body) {
             Ok(refusal) => Error::Refused(refusal),

@@ -43,7 +43,7 @@ use std::process::ExitCode;
 use cli::output::report;
 use cli::tool;
 
-use command::{Command, Flag, Kind};
+use command::{Command, Flag};
 
 /// The etcdctl version to report. Scripts read it to find out which commands they can use.
 const VERSION: &str = "3.4.23";
@@ -52,12 +52,7 @@ const VERSION: &str = "3.4.23";
 static FLAGS: [Flag; 14] = [
     Flag::bool(&["debug"], "Print each request as a curl command"),
     Flag::bool(&["no-sync"], "Use the given endpoints instead of the URLs that members advertise"),
-    Flag {
-        names: &["output", "o"],
-        kind: Kind::Text,
-        default: "simple",
-        usage: "Output format: simple, extended or json",
-    },
+    Flag::text(&["output", "o"], "Output format: simple, extended or json").or("simple"),
     Flag::text(&["discovery-srv", "D"], "Find the endpoints in the SRV records of this domain"),
     Flag::bool(
         &["insecure-discovery"],
@@ -74,18 +69,9 @@ static FLAGS: [Flag; 14] = [
     Flag::text(&["key-file"], "File with the private key for --cert-file"),
     Flag::text(&["ca-file"], "Trust servers whose certificate is signed by a CA in this file"),
     Flag::text(&["username", "u"], "Log in as NAME:PASSWORD, or as NAME with a password prompt"),
-    Flag {
-        names: &["timeout"],
-        kind: Kind::Duration,
-        default: "2s",
-        usage: "Time limit for a member to start its response",
-    },
-    Flag {
-        names: &["total-timeout"],
-        kind: Kind::Duration,
-        default: "5s",
-        usage: "Time limit of the entire command; watches have none",
-    },
+    Flag::duration(&["timeout"], "Time limit for a member to start its response").or("2s"),
+    Flag::duration(&["total-timeout"], "Time limit of the entire command; watches have none")
+        .or("5s"),
 ];
 
 /// The top-level commands, in the order in which the help lists them.

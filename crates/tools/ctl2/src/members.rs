@@ -5,11 +5,12 @@
 use base::go;
 use hyper::Method;
 use net::Url;
+use net::http1::FullResponse as Response;
 use serde::Deserialize;
 
 use super::client::{Client, get};
 use super::error::{Error, advice};
-use super::http::{Request, Response};
+use super::http::Request;
 
 const PATH: &str = "/v2/members";
 
@@ -78,12 +79,12 @@ pub(super) fn expect(response: Response, expected: &[u16]) -> Result<Response, E
 }
 
 /// Builds the JSON body for a comma-separated list of peer URLs.
-fn peer_urls(urls: &str) -> Result<String, Error> {
+fn peer_urls(urls: &str) -> Result<serde_json::Value, Error> {
     let read = urls.split(',').map(|url| Url::parse(url).map(|url| url.to_string()));
     let mut peer_urls =
         read.collect::<Result<Vec<_>, _>>().map_err(|error| Error::Other(error.to_string()))?;
     peer_urls.sort();
-    Ok(serde_json::json!({ "peerURLs": peer_urls }).to_string())
+    Ok(serde_json::json!({ "peerURLs": peer_urls }))
 }
 
 /// Fetches all members.
@@ -100,7 +101,7 @@ pub(super) async fn leader(client: &mut Client) -> Result<Member, Error> {
 
 /// Adds a member with the peer URL `url`.
 pub(super) async fn add(client: &mut Client, url: &str) -> Result<Member, Error> {
-    let request = Request::new(Method::POST, PATH).json(peer_urls(url)?);
+    let request = Request::new(Method::POST, PATH).json(&peer_urls(url)?);
     let response = expect(client.send(&request).await?, &[201, 409])?;
     if response.status == 409 { Err(refusal(&response)) } else { json(&response.body) }
 }
@@ -113,7 +114,7 @@ pub(super) async fn remove(client: &mut Client, id: &str) -> Result<(), Error> {
 
 /// Replaces a member's peer URLs.
 pub(super) async fn update(client: &mut Client, id: &str, urls: &str) -> Result<(), Error> {
-    let request = Request::new(Method::PUT, format!("{PATH}/{id}")).json(peer_urls(urls)?);
+    let request = Request::new(Method::PUT, format!("{PATH}/{id}")).json(&peer_urls(urls)?);
     let response = expect(client.send(&request).await?, &[204, 404, 409])?;
     if response.status == 204 { Ok(()) } else { Err(refusal(&response)) }
 }

@@ -5,12 +5,13 @@
 use cli::failure::Outcome;
 use cli::output::print;
 use hyper::Method;
+use net::http1::FullResponse as Response;
 use serde::{Deserialize, Serialize};
 
 use super::client::Client;
 use super::command::Call;
 use super::error::Error;
-use super::http::{Request, Response};
+use super::http::Request;
 use super::members::{expect, json, refusal};
 
 /// Connects for a command that takes exactly one name, and returns that name. `missing` is the
@@ -103,10 +104,6 @@ fn request_for(method: Method, kind: &str, name: &str) -> Request {
     Request::new(method, format!("/v2/auth/{kind}/{name}").trim_end_matches('/'))
 }
 
-fn body(value: &impl Serialize) -> Result<String, Error> {
-    serde_json::to_string(value).map_err(|error| Error::Other(error.to_string()))
-}
-
 /// Sends a request, and converts any status other than 200 and 201 to an error.
 async fn accepted(client: &mut Client, request: &Request) -> Result<Response, Error> {
     let response = client.send(request).await?;
@@ -145,13 +142,13 @@ pub(super) async fn user(client: &mut Client, name: &str) -> Result<User, Error>
 
 /// Creates or changes a user, and returns whether the user was created.
 pub(super) async fn put_user(client: &mut Client, change: &UserChange<'_>) -> Result<bool, Error> {
-    let request = request_for(Method::PUT, "users", change.user).json(body(change)?);
+    let request = request_for(Method::PUT, "users", change.user).json(change);
     Ok(accepted(client, &request).await?.status == 201)
 }
 
 /// Creates or changes a role, and returns the resulting role.
 pub(super) async fn put_role(client: &mut Client, change: &Role) -> Result<Role, Error> {
-    let request = request_for(Method::PUT, "roles", &change.role).json(body(change)?);
+    let request = request_for(Method::PUT, "roles", &change.role).json(change);
     json(&accepted(client, &request).await?.body)
 }
 

@@ -4,16 +4,11 @@ use cli::failure::Outcome;
 use cli::output::print;
 use cli::password;
 
-use super::command::{Call, Command, Flag, Kind};
+use super::command::{Call, Command, Flag};
 use super::error::plain;
 use super::rights::{self, RoleOfUser, UserChange};
 
-const ROLES: Flag = Flag {
-    names: &["roles"],
-    kind: Kind::Words,
-    default: "",
-    usage: "The role; repeat the flag for several roles",
-};
+const ROLES: Flag = Flag::text(&["roles"], "The role; repeat the flag for several roles");
 
 /// The error when the user name is missing.
 const MISSING: &str = "Please provide a username";
