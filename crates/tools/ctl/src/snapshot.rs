@@ -105,10 +105,23 @@ async fn save(settings: &Settings, deadline: Option<Instant>, path: &Path) -> Ou
         return Err(interrupted(reason));
     };
     let mut part = open_part(path)?;
-    let saved = download_and_rename(settings, deadline, endpoint, &mut part, path).await;
-    // After a successful rename there is no partial file left to remove.
-    part.remove();
-    saved
+    let (shown, shown_part) = (path.display().to_string(), part.path.display().to_string());
+    log("info", "created temporary db file", &[("path", &shown_part)]);
+    let start = Instant::now();
+    let Download { bytes, version } = fetch(settings, deadline, endpoint, &mut part).await?;
+    part.file
+        .sync_all()
+        .map_err(|e| interrupted(format!("could not fsync snapshot: {}", go::error_text(&e))))?;
+    let fields = [
+        ("endpoint", endpoint.as_str()),
+        ("size", &go::human_bytes(bytes)),
+        ("took", &go::format_duration(start.elapsed())),
+        ("etcd-version", &version),
+    ];
+    log("info", "fetched snapshot", &fields);
+    publish(&part, path)?;
+    log("info", "saved", &[("path", &shown)]);
+    Ok(version)
 }
 
 /// Opens the partial file for a snapshot at `path`.
@@ -116,33 +129,6 @@ fn open_part(path: &Path) -> Outcome<Part> {
     let mut part_path = path.as_os_str().to_owned();
     part_path.push(".part");
     Part::open(part_path.into()).map_err(interrupted)
-}
-
-/// Downloads into `part`, syncs it and renames it to `path`.
-async fn download_and_rename(
-    settings: &Settings,
-    deadline: Option<Instant>,
-    endpoint: &str,
-    part: &mut Part,
-    path: &Path,
-) -> Outcome<String> {
-    let (shown, shown_part) = (path.display().to_string(), part.path.display().to_string());
-    log("info", "created temporary db file", &[("path", &shown_part)]);
-    let start = Instant::now();
-    let Download { bytes, version } = fetch(settings, deadline, endpoint, part).await?;
-    part.file
-        .sync_all()
-        .map_err(|e| interrupted(format!("could not fsync snapshot: {}", go::error_text(&e))))?;
-    let fields = [
-        ("endpoint", endpoint),
-        ("size", &go::human_bytes(bytes)),
-        ("took", &go::format_duration(start.elapsed())),
-        ("etcd-version", &version),
-    ];
-    log("info", "fetched snapshot", &fields);
-    publish(part, path)?;
-    log("info", "saved", &[("path", &shown)]);
-    Ok(version)
 }
 
 /// Renames `part` to `path`, and syncs the directory, so that the rename survives a crash.

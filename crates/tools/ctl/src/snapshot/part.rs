@@ -21,6 +21,7 @@ const ATTEMPTS_MAX: usize = 10;
 /// Only the owner may read a snapshot, because it contains the entire keyspace.
 const MODE: u32 = 0o600;
 
+/// Dropping it removes the file, unless that has been renamed or replaced.
 pub(super) struct Part {
     pub(super) file: File,
     pub(super) path: PathBuf,
@@ -42,21 +43,13 @@ impl Part {
             if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
                 break;
             }
-            let part = Part { file, path: path.clone() };
-            if part.is_at_path() {
-                let private = part.file.set_permissions(Permissions::from_mode(MODE));
+            if is_at(&file, &path) {
+                let private = file.set_permissions(Permissions::from_mode(MODE));
                 private.map_err(|error| failed("chmod", error))?;
-                return Ok(part);
+                return Ok(Part { file, path });
             }
         }
         Err(format!("could not open {shown}: another snapshot is being saved there"))
-    }
-
-    /// Whether `path` still refers to the open file.
-    fn is_at_path(&self) -> bool {
-        let found =
-            std::fs::symlink_metadata(&self.path).and_then(|at| Ok((at, self.file.metadata()?)));
-        found.is_ok_and(|(at, own)| (at.dev(), at.ino()) == (own.dev(), own.ino()))
     }
 
     /// Renames the file to `path`. As in Go, fails with `EEXIST` if `path` is a directory.
@@ -64,18 +57,25 @@ impl Part {
         if path.is_dir() {
             return Err(rustix::io::Errno::EXIST.into());
         }
-        if !self.is_at_path() {
+        if !is_at(&self.file, &self.path) {
             return Err(io::Error::other("another program replaced the partial file"));
         }
         std::fs::rename(&self.path, path)
     }
+}
 
-    /// Removes the file, unless it has been renamed or replaced.
-    pub(super) fn remove(self) {
-        if self.is_at_path() {
+impl Drop for Part {
+    fn drop(&mut self) {
+        if is_at(&self.file, &self.path) {
             let _ = std::fs::remove_file(&self.path);
         }
     }
+}
+
+/// Whether `path` still refers to the open `file`.
+fn is_at(file: &File, path: &Path) -> bool {
+    let found = std::fs::symlink_metadata(path).and_then(|at| Ok((at, file.metadata()?)));
+    found.is_ok_and(|(at, own)| (at.dev(), at.ino()) == (own.dev(), own.ino()))
 }
 
 #[cfg(test)]
@@ -100,9 +100,9 @@ mod tests {
         first.rename(&complete).unwrap();
         // The first lock is still held, but its file is no longer at the `.part` path.
         let second = Part::open(path.clone()).unwrap();
-        first.remove();
+        drop(first);
         assert!(path.exists() && complete.exists());
-        second.remove();
+        drop(second);
         assert!(!path.exists() && complete.exists());
     }
 
@@ -114,7 +114,7 @@ mod tests {
         std::fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
         let part = Part::open(path.clone()).unwrap();
         assert_eq!(mode(&path), MODE);
-        part.remove();
+        drop(part);
         assert!(!path.exists());
     }
 
@@ -138,7 +138,7 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         std::fs::write(&path, "not this").unwrap();
         assert!(part.rename(&complete).is_err());
-        part.remove();
+        drop(part);
         assert_eq!(std::fs::read(&path).unwrap(), b"not this");
         assert!(!complete.exists());
     }

@@ -49,10 +49,8 @@ pub(super) async fn save(call: &mut Call, path: &Path) -> Outcome {
     } else if subtree.keys == 0 {
         return Err(unsaved(format!("no key starts with {shown}; check the prefix")));
     }
-    let mut part = open_part(path)?;
-    let saved = Transfer { subtree: &subtree, prefix: &prefix, path }.run(&mut part).await;
-    part.remove();
-    let Summary { leases, ended, latest } = saved?;
+    let transfer = Transfer { subtree: &subtree, prefix: &prefix, path };
+    let Summary { leases, ended, latest } = transfer.run(open_part(path)?).await?;
 
     let (keys, revision) = (text::count(subtree.keys, "key"), subtree.revision);
     print_line(format!("Snapshot saved at {}", path.display()))?;
@@ -95,7 +93,7 @@ struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    async fn run(&self, part: &mut Part) -> Outcome<Summary> {
+    async fn run(&self, mut part: Part) -> Outcome<Summary> {
         let _cleanup = Cleanup::of(&part.path)?;
         // A killed run may have left data in the file.
         part.file.set_len(0).map_err(|error| self.unwritten(error))?;
@@ -107,7 +105,7 @@ impl Transfer<'_> {
             part.file.sync_all()
         });
         written.map_err(|error| self.unwritten(error))?;
-        publish(part, self.path).map(|()| summary)
+        publish(&part, self.path).map(|()| summary)
     }
 
     async fn read_keys(&self) -> Outcome<SnapshotBuilder> {
