@@ -41,9 +41,7 @@ async fn run(call: &mut Call) -> Outcome {
     // A file that sets no password may still hold the one that root has.
     let ambiguity = file.and_then(|file| file.to_set().err());
     let refusal = ambiguity.map(|reason| unattended::unusable(call, reason).reason().to_owned());
-    if let Some(line) = common_passwords::warning(ROOT, password) {
-        cli::output::report(line);
-    }
+    common_passwords::warn(ROOT, password);
     let mut retries = Retries::new(call);
     loop {
         match attempt(&settings, password, refusal.as_deref()).await {

@@ -12,23 +12,22 @@ const WORDS: &str = "\
     qwertz robert root secret shadow solo starwars sunshine superman temp test testing thomas \
     toor trustno user welcome whatever zaq zxcvbn zxcvbnm";
 
+/// Prints a warning to stderr if `password` is easy to guess.
+pub(super) fn warn(user: &str, password: &str) {
+    if let Some(line) = warning(user, password) {
+        cli::output::report(line);
+    }
+}
+
 /// The warning to print if `password` is easy to guess. An empty password gets no warning.
-pub(super) fn warning(user: &str, password: &str) -> Option<String> {
+fn warning(user: &str, password: &str) -> Option<String> {
     if password.is_empty() {
         return None;
     }
-    let plain: String = password
-        .to_lowercase()
-        .chars()
-        .map(|letter| match letter {
-            '@' => 'a',
-            '0' => 'o',
-            '$' => 's',
-            other => other,
-        })
-        .collect();
+    let lower = password.to_lowercase();
+    let plain = lower.replace('@', "a").replace('0', "o").replace('$', "s");
     let is_letter = |letter: char| letter.is_alphabetic();
-    let is_common = [password.to_lowercase(), plain].iter().any(|text| {
+    let is_common = [lower, plain].iter().any(|text| {
         // A password of only digits and symbols has an empty stem, and counts as common.
         let stem = text.trim_end_matches(|letter| !is_letter(letter));
         stem.is_empty() || WORDS.split(' ').any(|word| word == stem)

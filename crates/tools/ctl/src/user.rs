@@ -106,13 +106,6 @@ fn new_password(call: &Call, user: &str) -> Outcome<String> {
     if call.values.bool("interactive") { secret::prompt(user) } else { secret::word() }
 }
 
-/// Prints a warning to stderr if the password is easy to guess.
-fn warn(user: &str, password: &str) {
-    if let Some(line) = common_passwords::warning(user, password) {
-        cli::output::report(line);
-    }
-}
-
 /// Builds the request of `user add`. The password flags take precedence over `name:password`.
 fn new_user(call: &Call) -> Outcome<pb::AuthUserAddRequest> {
     let name = name(call, "user")?;
@@ -140,7 +133,7 @@ async fn add(call: &mut Call) -> Outcome {
     let client = global::connect_unbounded(call).await?;
     let header = client.send(&rpc::auth::USER_ADD, &request).await?.header;
     let line = format!("User {} created", request.name);
-    warn(&request.name, &request.password);
+    common_passwords::warn(&request.name, &request.password);
     confirm(call, line, header)
 }
 
@@ -187,7 +180,7 @@ async fn passwd(call: &mut Call) -> Outcome {
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let header = client.send(&rpc::auth::USER_CHANGE_PASSWORD, &request).await?.header;
-    warn(&request.name, &request.password);
+    common_passwords::warn(&request.name, &request.password);
     confirm(call, "Password updated", header)
 }
 

@@ -1,6 +1,5 @@
 //! `check datascale`: measures how much memory a member needs for a number of keys.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use base::go;
@@ -61,7 +60,7 @@ const PLANS: [(u64, usize); 4] =
 async fn run(call: &mut Call) -> Outcome {
     let (keys, clients) = plan(call, PLANS)?;
     let prefix = call.values.text("prefix").to_owned();
-    let settings = Rc::new(global::settings(call)?);
+    let settings = global::settings(call)?;
     let first = begin(&settings, &prefix, None, "").await?;
     let endpoint = settings.endpoints.first().cloned().unwrap_or_default();
     let before = resident_bytes(&endpoint, &settings.tls, "before").await?;

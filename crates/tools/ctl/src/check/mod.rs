@@ -25,6 +25,7 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::Flag;
 use cli::output::print_line;
+use futures_util::future::try_join_all;
 use proto::etcdserverpb as pb;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
@@ -79,7 +80,7 @@ async fn begin(
     prefix: &str,
     deadline: Option<Instant>,
     quotes: &str,
-) -> Outcome<Rc<Client>> {
+) -> Outcome<Client> {
     let client = Client::connect_to(settings, &settings.endpoints, deadline).await?;
     let (key, range_end) = every_key(prefix.as_bytes());
     let request = pb::RangeRequest { key, range_end, limit: 1, ..Default::default() };
@@ -92,33 +93,25 @@ async fn begin(
         );
         return Err(Failure::new(failure::INVALID_INPUT, reason));
     }
-    Ok(Rc::new(client))
+    Ok(client)
 }
 
 /// Connects `clients` clients concurrently. Each client starts with a different endpoint.
 async fn connect_all(
-    settings: &Rc<Settings>,
+    settings: &Settings,
     clients: usize,
     deadline: Option<Instant>,
-) -> Outcome<Vec<Rc<Client>>> {
+) -> Outcome<Vec<Client>> {
     // Large loads need more than the usual 1024 descriptors. If the limit cannot be raised, the
     // connections report the lack of descriptors later.
     let _ = platform::raise_descriptor_limit();
-    let mut connecting = Vec::with_capacity(clients);
-    for index in 0..clients {
-        let settings = Rc::clone(settings);
-        connecting.push(tokio::task::spawn_local(async move {
-            let mut endpoints = settings.endpoints.clone();
-            let count = endpoints.len().max(1);
-            endpoints.rotate_left(index % count);
-            Client::connect_to(&settings, &endpoints, deadline).await
-        }));
-    }
-    let mut connected = Vec::with_capacity(clients);
-    for client in connecting {
-        connected.push(Rc::new(client.await.map_err(fail)??));
-    }
-    Ok(connected)
+    let connect = async |index: usize| {
+        let mut endpoints = settings.endpoints.clone();
+        let count = endpoints.len().max(1);
+        endpoints.rotate_left(index % count);
+        Client::connect_to(settings, &endpoints, deadline).await
+    };
+    try_join_all((0..clients).map(connect)).await
 }
 
 /// Generates put requests with random keys.
@@ -147,7 +140,7 @@ impl Puts {
 
 /// Sends the queued puts over all clients until the queue is closed. Each response advances `bar`.
 async fn work(
-    clients: Vec<Rc<Client>>,
+    clients: Vec<Client>,
     queue: mpsc::Receiver<pb::PutRequest>,
     bar: Option<&Bar>,
 ) -> Outcome<Report> {

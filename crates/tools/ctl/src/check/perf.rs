@@ -1,6 +1,5 @@
 //! `check perf`: checks that a cluster sustains a fixed write rate with low, steady latency.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use cli::command::{Call, Command};
@@ -56,7 +55,7 @@ const PLANS: [(u64, usize); 4] = [(150, 50), (1000, 200), (8000, 500), (15_000, 
 async fn run(call: &mut Call) -> Outcome {
     let (rate, clients) = plan(call, PLANS)?;
     let prefix = call.values.text("prefix").to_owned();
-    let settings = Rc::new(global::settings(call)?);
+    let settings = global::settings(call)?;
     let deadline = Instant::now() + Duration::from_secs(SECONDS);
     // The deadline of the load also bounds the check for existing keys.
     drop(begin(&settings, &prefix, Some(deadline), "'").await?);

@@ -59,16 +59,11 @@ impl Collector {
 
     /// Says for each given endpoint whether it has a leader. This needs no login.
     pub async fn describe_leaders(&self) -> String {
-        let describe = async |endpoint: &String| match MemberMetrics::fetch(
-            &self.0.tls,
-            endpoint,
-            self.answer_time(),
-        )
-        .await
-        {
-            Some(metrics) if metrics.has_leader() => format!("{endpoint} has a leader"),
-            Some(_) => format!("{endpoint} has no leader"),
-            None => format!("{endpoint} does not answer"),
+        let (tls, time_max) = (&self.0.tls, self.answer_time());
+        let describe = async |url: &String| match MemberMetrics::fetch(tls, url, time_max).await {
+            Some(metrics) if metrics.has_leader() => format!("{url} has a leader"),
+            Some(_) => format!("{url} has no leader"),
+            None => format!("{url} does not answer"),
         };
         join_all(self.0.endpoints.iter().map(describe)).await.join(", ")
     }

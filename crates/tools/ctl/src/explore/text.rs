@@ -6,6 +6,7 @@
 use std::fmt::Write as _;
 
 use base::go;
+pub(super) use diagnosis::text::size;
 
 /// Formats a key: as it is if that is unambiguous, and otherwise in quotes.
 pub(crate) fn word(bytes: &[u8]) -> String {
@@ -54,10 +55,6 @@ fn is_blank(c: char) -> bool {
         0x34f | 0x115f | 0x1160 | 0x17b4 | 0x17b5 | 0x180b..=0x180f | 0x2800 | 0x3164
             | 0xfe00..=0xfe0f | 0xffa0 | 0xe_0100..=0xe_01ef
     )
-}
-
-pub(super) fn size(bytes: i64) -> String {
-    go::human_bytes(bytes.max(0).cast_unsigned())
 }
 
 /// A number with its noun, such as `1 key` or `2 keys`.

@@ -120,35 +120,27 @@ async fn equalize(
     loop {
         let pair = theirs.peek().await.map_err(from)?;
         let found = ours.peek().await.map_err(to)?;
-        let key = pair.map(|pair| mirror.map.apply(&pair.key));
-        match (key, found) {
-            (None, None) => break,
-            (key, Some(found)) if key.as_ref().is_none_or(|key| *key > found.key) => {
-                let stale = found.key.clone();
-                ours.pop();
-                extra += 1;
-                if mirror.prunes {
-                    batch.add(delete(stale), 0).await.map_err(to)?;
-                }
+        let pair = pair.map(|pair| (mirror.map.apply(&pair.key), pair.value.clone()));
+        if let Some(found) = found
+            && pair.as_ref().is_none_or(|(key, _)| *key > found.key)
+        {
+            let stale = found.key.clone();
+            ours.pop();
+            extra += 1;
+            if mirror.prunes {
+                batch.add(delete(stale), 0).await.map_err(to)?;
             }
-            (Some(key), found) => {
-                let held = found.filter(|found| found.key == key);
-                // A mirrored key must not have a lease, because its expiry would remove the key.
-                let differs = held.filter(|held| held.lease == 0).map(|held| &held.value)
-                    != pair.map(|pair| &pair.value);
-                if held.is_some() {
-                    ours.pop();
-                }
-                if let Some(pair) = theirs.pop() {
-                    if differs {
-                        let size = key.len() + pair.value.len();
-                        batch.add(put(key, pair.value), size).await.map_err(to)?;
-                    } else {
-                        mirror.count(1);
-                    }
-                }
-            }
-            (None, Some(_)) => unreachable!("the arm for stale keys takes these"),
+            continue;
+        }
+        let Some((key, value)) = pair else { break };
+        theirs.pop();
+        let held = if found.is_some_and(|found| found.key == key) { ours.pop() } else { None };
+        // A mirrored key must not have a lease, because its expiry would remove the key.
+        if held.is_some_and(|held| held.lease == 0 && held.value == value) {
+            mirror.count(1);
+        } else {
+            let size = key.len() + value.len();
+            batch.add(put(key, value), size).await.map_err(to)?;
         }
     }
     batch.flush().await.map_err(to)?;
