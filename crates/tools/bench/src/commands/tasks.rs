@@ -47,7 +47,7 @@ impl Context {
 /// A group of running tasks. Dropping the group stops them.
 pub(crate) struct Tasks {
     count: usize,
-    executors: Option<Executors>,
+    executors: Executors,
     reports: mpsc::UnboundedReceiver<Result<Tally, Status>>,
 }
 
@@ -87,7 +87,7 @@ impl Tasks {
                 }
             });
         }
-        Ok(Tasks { count, executors: Some(executors), reports })
+        Ok(Tasks { count, executors, reports })
     }
 
     /// Waits for one more report from each task, and merges them. The tasks must report in
@@ -105,9 +105,7 @@ impl Tasks {
 
 impl Drop for Tasks {
     fn drop(&mut self) {
-        if let Some(executors) = self.executors.take() {
-            executors.stop();
-        }
+        self.executors.stop();
     }
 }
 
