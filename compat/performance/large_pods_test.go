@@ -31,6 +31,9 @@ const (
 	fileToUseMax = 1.25
 	// backlogMax is the longest wait of a write at a rate that is still sustained. An API server gives up after that time.
 	backlogMax = time.Minute
+	// podRate is the changes of pods a second on one member. Each halving doubles the time in which the history fills up.
+	podRate    = 1500
+	podRateMin = podRate / 4
 )
 
 // A podLoad is a real cluster's load, under which the database is half live pods and half history.
@@ -116,14 +119,19 @@ func (l podLoad) sustain(t *testing.T, s server, duration time.Duration) []figur
 }
 
 // TestMeasureLargePods sends the load to one member. The size scales with the time, so a run has about ten compactions.
-// While etcd falls behind, its rate is halved. Those runs last only until it has compacted the full history twice.
+// While etcd falls behind, its rate is halved, down to podRateMin. Those runs last only until it has compacted the full
+// history twice.
 func TestMeasureLargePods(t *testing.T) {
 	compareRounds(t, 1, []load{{"pods", func(t *testing.T, s server) (figures []figure) {
-		l := podLoad{harness.Scaled(t, "database mb", 200, 30_000) * 1_000_000, 1500}
+		l := podLoad{harness.Scaled(t, "database mb", 200, 30_000) * 1_000_000, podRate}
 		duration := time.Duration(harness.Scaled(t, "seconds", 10, 3600)) * time.Second
 		for t.Run(fmt.Sprint(l.rate), func(t *testing.T) { figures = l.sustain(t, s, duration) }) && figures == nil {
-			if l.rate /= 2; s.kind != harness.Real || l.rate < 100 {
+			if s.kind != harness.Real {
 				t.Fatalf("%s does not sustain the load", s.name)
+			}
+			if l.rate /= 2; l.rate < podRateMin {
+				t.Log("evidence: etcd sustains none of these rates")
+				break
 			}
 			duration = 4 * l.interval()
 		}

@@ -401,7 +401,7 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "A member with 30 GB of large pods and their history serves an hour of updates, \
                 watches, lists and compactions with no failed request, in a file of at most 1.25 \
                 times the most that was in use. Measures its latency and memory beside etcd, whose \
-                rate is halved until it keeps up.",
+                rate is halved until it keeps up, at most twice.",
         commands: &[DIST, long!("^TestMeasureLargePods$", MEASURED)],
     },
     Proof {
