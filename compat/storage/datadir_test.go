@@ -15,6 +15,7 @@ import (
 	"quorate/compat/internal/apicase"
 	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/observe"
 	"quorate/compat/internal/workload"
 )
 
@@ -203,6 +204,10 @@ func sameIdentities(t *testing.T) {
 	for kind := range seen {
 		m.Kind = harness.Kind(kind)
 		harness.MustStart(t, m)
+		if m.Kind == harness.Real {
+			// etcd sets its storage version in the background, and reports 3.5 until then.
+			observe.WaitVersions(t, m, "3.7.0", "3.7.0")
+		}
 		client := m.Client()
 		p, err := client.MemberList(t.Context())
 		if err != nil {
