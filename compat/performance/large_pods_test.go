@@ -160,15 +160,31 @@ func largePodsInACluster(t *testing.T, s server) []figure {
 		chore()
 		chores = append(chores, figure{row, time.Since(begun).Seconds()})
 	}
+	replace := func(row string) {
+		c.all.Remove(leaving)
+		c.must(os.RemoveAll(leaving.Dir))
+		timed(row, func() {
+			learner := c.all.Join(s.kind, true)
+			c.awaitLeader(learner)
+			c.all.Promote(learner)
+		})
+	}
 	figures := l.send(c, 3*l.interval(), func(status *pb.StatusResponse) bool {
 		if chores == nil && status.DbSizeInUse >= int64(l.bytes)*95/100 {
 			timed("saving a snapshot, s", func() { expect.Succeeds(t)(c.members[1].Etcdctl("snapshot", "save", file)) })
-			c.all.Remove(leaving)
-			c.must(os.RemoveAll(leaving.Dir))
-			timed("new member, until it votes, s", func() { c.replace(s) })
+			if s.kind != harness.Real {
+				replace("new member, until it votes, s")
+			}
 		}
 		return true
 	})
+	// Under this load, some members of etcd apply a removal a minute late, and a new member refuses to start with their list.
+	if s.kind == harness.Real {
+		for _, m := range c.all.Members {
+			c.awaitLeader(m)
+		}
+		replace("new member after the load, until it votes, s")
+	}
 	revision := c.all.Settle()
 	requireEqualHashes(t, c.all.Members, revision)
 	for _, m := range c.all.Members {
@@ -192,16 +208,14 @@ func largePodsInACluster(t *testing.T, s server) []figure {
 	return append(append(figures, figure{"snapshot, GB", float64(expect.ResultOf(os.Stat(file))(t).Size()) / 1e9}), chores...)
 }
 
-// replace adds a learner, and promotes it once it has caught up.
-func (c *cluster) replace(s server) {
-	learner := c.all.Join(s.kind, true)
-	awaitRevision(c.t, learner, func() int64 {
+// awaitLeader waits until a member has the revision of the first member, which leads.
+func (c *cluster) awaitLeader(m *harness.Member) {
+	awaitRevision(c.t, m, func() int64 {
 		if leader, err := c.members[0].Status(); err == nil {
 			return leader.Header.Revision
 		}
 		return math.MaxInt64
 	})
-	c.all.Promote(learner)
 }
 
 func requireEqualHashes(t *testing.T, members []*harness.Member, revision int64) {
