@@ -28,8 +28,8 @@ use crate::process::{Server, run};
 
 /// The folders in `tests/released`. The first six are named by their commits. `1381e69` and
 /// `6df7926` are releases 1.1.0 and 1.2.0 with users and a backup.
-const RELEASES: [&str; 8] =
-    ["0e567b4", "7863f68", "906c8dc", "8fdf373", "1381e69", "6df7926", "1.1.0", "1.2.0"];
+const RELEASES: [&str; 9] =
+    ["0e567b4", "7863f68", "906c8dc", "8fdf373", "1381e69", "6df7926", "1.1.0", "1.2.0", "1.3.0"];
 
 /// The two ways in which the archived members were stopped.
 const ENDS: [(&str, Signal); 2] = [("killed", Signal::KILL), ("stopped", Signal::TERM)];
