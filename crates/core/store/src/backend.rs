@@ -88,10 +88,10 @@ pub(crate) struct Memtable {
     /// The revision of the first row, or `i64::MAX` while there is no row.
     first: AtomicI64,
     changes: AtomicUsize,
-    /// The [effort](effort_of) of the changes, counted with three quarters of their size. A
+    /// The [effort](effort_of) of the changes in quarters, of which each KiB counts only three. A
     /// compaction must outpace the writes, partly to make up for listing its rows. Listing does not
     /// take longer for large rows, so they need a smaller margin.
-    written_effort: AtomicUsize,
+    written_quarters: AtomicUsize,
     /// What the removals cost a commit, in removals of small rows.
     removal_cost: AtomicUsize,
     bytes: AtomicUsize,
@@ -112,7 +112,7 @@ impl Default for Memtable {
             journal_len: AtomicUsize::new(0),
             first: AtomicI64::new(i64::MAX),
             changes: AtomicUsize::new(0),
-            written_effort: AtomicUsize::new(0),
+            written_quarters: AtomicUsize::new(0),
             removal_cost: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             row_bytes: AtomicU64::new(0),
@@ -181,7 +181,7 @@ impl Memtable {
     }
 
     pub(crate) fn written_effort(&self) -> usize {
-        self.written_effort.load(Ordering::Relaxed)
+        self.written_quarters.load(Ordering::Relaxed) / 4
     }
 
     /// The rows of all calls of [`Self::remove`], in order.
@@ -220,7 +220,7 @@ impl Memtable {
 
     fn count(&self, bytes: usize) {
         self.changes.fetch_add(1, Ordering::Relaxed);
-        self.written_effort.fetch_add(effort_of(bytes / 4 * 3), Ordering::Relaxed);
+        self.written_quarters.fetch_add(1 + 3 * effort_of(bytes), Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 

@@ -162,6 +162,26 @@ fn large_rows_weigh_by_their_size_when_they_are_written_and_removed() {
 }
 
 #[test]
+fn writes_of_any_size_weigh_at_least_three_quarters_of_their_removal() {
+    for size in (0..4_200).step_by(100) {
+        let mut member = Member::new(hashed_up_to(0));
+        member.flush();
+        for _ in 0..21 {
+            let (key, value) = ("key".into(), vec![0; size].into());
+            let put = Some(pb::PutRequest { key, value, ..<_>::default() });
+            member.apply(Request { put, ..<_>::default() });
+        }
+        let written = member.store().written_effort();
+        compact(&mut member);
+        member.flush();
+        while member.store().compact_slice().unwrap() {}
+        let removal = member.store().last_slice().1;
+        assert_eq!(removal.passed, 20);
+        assert!(written * 4 >= removal.effort * 3, "{size} bytes: {written} for {removal:?}");
+    }
+}
+
+#[test]
 fn slices_are_bounded_and_a_crash_after_any_of_them_changes_nothing() {
     let run = |slices| {
         let mut member = Member::new(StoreOptions { compaction_batch: 2, ..<_>::default() });
