@@ -166,8 +166,8 @@ impl Raft {
         let last = self.log.last().index;
         self.warn(format_args!(
             "has a log that ends at {last}, but {from} has committed {acknowledged}: a quorum may \
-             run on older copies of its directories. If {from} serves no clients, stop it and keep \
-             its directory, which has later writes; then replace that member"
+             run on older copies of its directories. If it does, stop {from} and keep its \
+             directory, which has later writes; then replace that member"
         ));
         self.become_follower(self.term, MemberId::NONE);
         // An ordinary election could be won by that follower, whose log is longer.
