@@ -1,6 +1,7 @@
 //! Black-box tests of the binary: its ports, its output and its exit status.
 #![allow(clippy::unwrap_used)]
 
+mod bench;
 mod cert;
 mod cluster;
 mod command_line;

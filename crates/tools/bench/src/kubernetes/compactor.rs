@@ -29,6 +29,10 @@ impl Compactor {
         turn < self.next_free_turn.load(Ordering::Relaxed)
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.next_free_turn.load(Ordering::Relaxed) == u64::MAX
+    }
+
     /// Compacts once in each period, which must not be zero, and records each duration in `tally`.
     /// It begins together with a load of `rate` turns a second.
     pub(super) async fn run(

@@ -29,12 +29,12 @@ use base::key::prefix_end;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Values};
-use cli::output::print;
+use cli::output::{print, report};
 use proto::etcdserverpb as pb;
 use tonic::Status;
 
 use crate::commands::{count, int};
-use crate::global::{Settings, rpc_failure};
+use crate::global::{Settings, rpc_failure, text_of};
 use crate::load::{Load, Measured, run};
 use crate::pace::Limits;
 use crate::report::{Section, show};
@@ -51,19 +51,19 @@ Simulate the API servers of a Kubernetes cluster.
 
 Renews node leases, creates, updates and deletes pods, and sends gets and paged lists, while
 each API server watches all changes. --clients defaults to 128 here, and --conns to 16. All keys
-are under /quorate-bench/kubernetes/ and are deleted at the end. Quorate only.
+are under /quorate-bench/kubernetes/, and are deleted before and after the load. Quorate only.
 
 With --kubernetes-version 1.38, a get or a list reads only the current revision, and then waits
 until the API server's watch has reached it. Transactions do not read after a conflict, and
 watches do not ask for previous values.
 
---compaction-interval discards the history of all keys in the cluster, so use it only on a test
-cluster. The table then also shows the writes during and between compactions.",
+Use a test cluster: the load can fill the quota, and --compaction-interval discards the history
+of all keys. With that flag, the table also shows the writes during and between compactions.",
     example: "\
 # Latency at the normal load of 5000 nodes
 {tool} kubernetes --nodes 5000 --rate 500
-# The same with large and busy pods, events and compactions
-{tool} kubernetes --nodes 5000 --rate 500 --pod-rate 1500 --pod-size 10000 --pod-size-max 70000 \\
+# 1000 nodes with large pods, events and compactions
+{tool} kubernetes --nodes 1000 --rate 100 --pod-size 10000 --pod-size-max 70000 \\
   --events --compaction-interval 5m --duration 20m",
     flags: &[
         int("nodes", "1000", "Number of nodes, each with a lease object"),
@@ -154,7 +154,7 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     let (cluster, shares) = (read_cluster(values)?, read_shares(values)?);
     let Cluster { objects, caches, events, compactor } = cluster.clone();
     let (has_events, period) = (values.bool("events"), values.duration("compaction-interval"));
-    let length = Some(values.duration("duration"));
+    let length = values.duration("duration");
     let mut settings = Settings::of(call).await?;
     if !values.changed("clients") {
         settings.clients = CLIENTS;
@@ -177,7 +177,7 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     }
 
     let began = Instant::now();
-    let limits = Limits { rate: shares.rate(), length, ..Limits::default() };
+    let limits = Limits { rate: shares.rate(), length: Some(length), ..Limits::default() };
     let load = Load { methods: work::METHODS.into(), kinds: 2 * KINDS.len(), limits };
     let load = run(&settings, load, |share| {
         Box::new(Mix::new(cluster.clone(), share.clients.clone(), settings.clients, shares))
@@ -188,13 +188,24 @@ async fn kubernetes(call: &mut Call) -> Outcome {
         never = events.replace_leases(&client, &mut leases), if has_events => match never {},
         never = compacting, if !period.is_zero() => match never {},
     };
+    let sent = measured.tallies.iter().map(|tally| tally.latencies.count() + tally.failed()).sum();
+    let unsent = ((shares.rate() as f64 * length.as_secs_f64()) as u64).saturating_sub(sent);
+    if unsent > 0 {
+        report(format!("Warning: the load fell behind --rate; {unsent} requests were not sent"));
+    }
+    if compactor.is_running() {
+        report("Warning: the last compaction has not ended, so the results lack its duration");
+    }
     // The results of a long run are shown also if a watch has failed, or the keys remain.
     let ended = async {
         watchers::end(&endpoint).await.map_err(rpc_failure)?;
         watchers.all().await
     };
     let ended = ended.await;
-    let watched = ended.as_ref().cloned().unwrap_or_default();
+    let mut watched = ended.as_ref().cloned().unwrap_or_default();
+    if let Err(failure) = &ended {
+        watched.fail(failure.reason());
+    }
     let watched = Section::new("watch event", watched, measured.began, began.elapsed());
     let compactions = (!period.is_zero()).then_some(compactions);
     let sections = sections(&measured, watched, has_events, compactions);
@@ -202,7 +213,8 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     // The events go first, lease by lease: one deletion of millions of keys would time out.
     let deleted = events::revoke(&client, &leases).await.and(delete_all(&client).await);
     if values.bool("json") { show(call, &sections) } else { print(table(&sections).as_bytes()) }?;
-    ended.and(deleted.map_err(rpc_failure))
+    let remains = |status| format!("cannot delete the keys under {PREFIX}: {}", text_of(&status));
+    deleted.map_err(remains).map_err(fail).and(ended.map(drop))
 }
 
 /// Orders the measurements. Those that only a flag asks for come last.
