@@ -28,4 +28,6 @@ fn a_compaction_that_has_not_ended_gets_a_warning() {
     let slow = ["--compaction-batch-limit=1", "--compaction-sleep-interval=1h"];
     let text = warnings(&slow, &["--rate=20", "--duration=5s", "--compaction-interval=500ms"]);
     assert!(text.contains("the last compaction has not ended"), "{text}");
+    // The first compaction would be due just as the load ends.
+    assert_eq!(warnings(&slow, &["--rate=100", "--duration=1s", "--compaction-interval=1s"]), "");
 }

@@ -34,11 +34,12 @@ impl Compactor {
     }
 
     /// Compacts once in each period, which must not be zero, and records each duration in `tally`.
-    /// It begins together with a load of `rate` turns a second.
+    /// It begins with a load of `rate` turns a second, and starts no round after `length`.
     pub(super) async fn run(
         &self,
         client: &rpc::Client,
         period: Duration,
+        length: Duration,
         rate: u64,
         tally: &mut Tally,
     ) -> Infallible {
@@ -46,6 +47,9 @@ impl Compactor {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             rounds.tick().await;
+            if epoch.elapsed() >= length {
+                return std::future::pending().await;
+            }
             let revision = match announce(client, previous).await {
                 Ok(current) => std::mem::replace(&mut previous, current),
                 Err(status) => {

@@ -182,7 +182,7 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     let load = run(&settings, load, |share| {
         Box::new(Mix::new(cluster.clone(), share.clients.clone(), settings.clients, shares))
     });
-    let compacting = compactor.run(&client, period, shares.rate(), &mut compactions);
+    let compacting = compactor.run(&client, period, length, shares.rate(), &mut compactions);
     let measured = tokio::select! {
         measured = load => measured?,
         never = events.replace_leases(&client, &mut leases), if has_events => match never {},
