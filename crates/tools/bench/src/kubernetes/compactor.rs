@@ -48,7 +48,7 @@ impl Compactor {
         loop {
             rounds.tick().await;
             if epoch.elapsed() >= length {
-                return std::future::pending().await;
+                break;
             }
             let revision = match announce(client, previous).await {
                 Ok(current) => std::mem::replace(&mut previous, current),
@@ -72,6 +72,7 @@ impl Compactor {
                 Err(status) => tally.fail(&text_of(&status)),
             }
         }
+        std::future::pending().await
     }
 }
 
