@@ -29,8 +29,8 @@ const FAULT_ROUNDS: u64 = 6 * Writes::ROUNDS;
 const CATCH_UP_ROUNDS_MAX: u64 = 120 * Writes::ROUNDS;
 
 /// For how many rounds a recovered cluster must stay so. That includes a purge of old files, and
-/// the time by which a new leader extends the leases.
-const STEADY_ROUNDS: u64 = 4 * Writes::ROUNDS;
+/// the 4.5 s within which a new leader must expire these leases (guarantee 8).
+const STEADY_ROUNDS: u64 = 5 * Writes::ROUNDS;
 
 /// A member has caught up if it has applied what was committed this many rounds ago.
 const LAG_ROUNDS_MAX: usize = 4;
