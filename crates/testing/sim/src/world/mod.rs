@@ -102,8 +102,8 @@ impl fmt::Display for Failure {
 enum Event {
     Work { member: MemberId, life: u32, task: Task },
     Packet { from: MemberId, to: MemberId, packet: Packet },
-    Snapshot { from: MemberId, to: MemberId, message: Box<proto::raftpb::Message>, file: Vec<u8> },
-    SnapshotSent { at: MemberId, member: MemberId, ok: bool },
+    Snapshot(network::Transfer, Box<proto::raftpb::Message>, Vec<u8>),
+    SnapshotSent { transfer: network::Transfer, ok: bool },
     Unreachable { at: MemberId, member: MemberId },
     Refused { at: MemberId, member: MemberId },
     Start { member: MemberId, life: u32 },
@@ -312,12 +312,8 @@ impl World {
         match event {
             Event::Work { member, life, task } => self.work(member, life, task)?,
             Event::Packet { from, to, packet } => self.arrive(from, to, &packet)?,
-            Event::Snapshot { from, to, message, file } => {
-                self.receive(from, to, *message, &file)?;
-            }
-            Event::SnapshotSent { at, member, ok } => {
-                self.input(at, Input::SnapshotSent { member, ok })?;
-            }
+            Event::Snapshot(transfer, message, file) => self.receive(transfer, *message, &file)?,
+            Event::SnapshotSent { transfer, ok } => self.report_transfer(transfer, ok)?,
             Event::Unreachable { at, member } => self.input(at, Input::Unreachable { member })?,
             Event::Refused { at, member } => self.input(at, Input::Refused { member })?,
             Event::Start { member, life } => self.start(member, life)?,

@@ -18,7 +18,20 @@ const HELD_BACK_MAX: Duration = Duration::from_millis(80);
 /// The maximum transfer time of a snapshot, in addition to the network delay.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_millis(300);
 
+/// The two ends of a snapshot's transfer.
+#[derive(Clone, Copy)]
+pub(super) struct Transfer {
+    from: MemberId,
+    /// Identifies the process of the sender.
+    life: u32,
+    to: MemberId,
+}
+
 impl World {
+    fn transfer_between(&self, from: MemberId, to: MemberId) -> Transfer {
+        Transfer { from, life: self.life(from), to }
+    }
+
     fn chance(&mut self, one_in: u64) -> bool {
         one_in > 0 && self.rng.one_in(one_in)
     }
@@ -42,7 +55,8 @@ impl World {
         if is_lost || is_cut || !self.slots.contains_key(&to) {
             self.coverage.add_if(is_lost, Mark::MessageLost);
             if is_snapshot {
-                let report = Event::SnapshotSent { at: from, member: to, ok: false };
+                let report =
+                    Event::SnapshotSent { transfer: self.transfer_between(from, to), ok: false };
                 self.agenda.plan(now + delay, report);
             } else if self.rng.one_in(2) {
                 self.agenda.plan(now + delay, Event::Unreachable { at: from, member: to });
@@ -66,8 +80,8 @@ impl World {
             Sent::Snapshot(message, file) => {
                 self.coverage.add(Mark::SnapshotSent);
                 let takes = delay + self.snapshot_delay + within(&mut self.rng, SNAPSHOT_TIME_MAX);
-                let message = Box::new(message);
-                self.agenda.plan(now + takes, Event::Snapshot { from, to, message, file });
+                let transfer = self.transfer_between(from, to);
+                self.agenda.plan(now + takes, Event::Snapshot(transfer, Box::new(message), file));
             }
         }
     }
@@ -75,13 +89,22 @@ impl World {
     /// Ends the snapshot transfer from one member to another, unless it has arrived.
     pub(super) fn cancel_snapshot(&mut self, at: MemberId, member: MemberId) {
         let is_transfer = |event: &Event| match event {
-            Event::Snapshot { from, to, .. } => (*from, *to) == (at, member),
+            Event::Snapshot(transfer, ..) => (transfer.from, transfer.to) == (at, member),
             _ => false,
         };
         if self.agenda.remove(is_transfer) {
             self.links.vacate(at, member);
-            self.agenda.plan(self.now(), Event::SnapshotSent { at, member, ok: false });
+            let transfer = self.transfer_between(at, member);
+            self.agenda.plan(self.now(), Event::SnapshotSent { transfer, ok: false });
         }
+    }
+
+    /// Tells the sender how a transfer has ended. A later process of it knows of no transfer.
+    pub(super) fn report_transfer(&mut self, transfer: Transfer, ok: bool) -> Result<(), Failure> {
+        if self.life(transfer.from) != transfer.life {
+            return Ok(());
+        }
+        self.input(transfer.from, Input::SnapshotSent { member: transfer.to, ok })
     }
 
     /// How long a small message or a probe now waits in the queue of its sender's uplink.
@@ -143,8 +166,7 @@ impl World {
 
     pub(super) fn receive(
         &mut self,
-        from: MemberId,
-        to: MemberId,
+        transfer @ Transfer { from, to, .. }: Transfer,
         message: Message,
         file: &[u8],
     ) -> Result<(), Failure> {
@@ -165,7 +187,7 @@ impl World {
             self.follow(to)?;
         }
         let at = self.now() + within(&mut self.rng, self.network.delay);
-        self.agenda.plan(at, Event::SnapshotSent { at: from, member: to, ok });
+        self.agenda.plan(at, Event::SnapshotSent { transfer, ok });
         Ok(())
     }
 
