@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// Tells the sender how a transfer has ended. A later process of it knows of no transfer.
+    /// Tells the sender how a transfer has ended, unless it has stopped or restarted since.
     pub(super) fn report_transfer(&mut self, transfer: Transfer, ok: bool) -> Result<(), Failure> {
         if self.life(transfer.from) != transfer.life {
             return Ok(());
