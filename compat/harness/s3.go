@@ -120,7 +120,11 @@ func mustStartS3(t testing.TB, parent string, wrapper ...string) *s3Server {
 	t.Helper()
 	useS3Credentials()
 	Need(t, "minio")
-	const program = "minio"
+	// The wrapper gets no PATH, so it needs the full name.
+	program, err := exec.LookPath("minio")
+	if err != nil {
+		t.Fatal(err)
+	}
 	dir, err := os.MkdirTemp(parent, "minio")
 	if err != nil {
 		t.Fatal(err)
