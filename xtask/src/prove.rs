@@ -213,6 +213,14 @@ mod tests {
     }
 
     #[test]
+    fn the_check_for_macos_names_the_locked_tls_library() {
+        let lock = include_str!("../../Cargo.lock");
+        let (_, rest) = lock.split_once("name = \"aws-lc-sys\"\nversion = \"").unwrap();
+        let links = format!("aws_lc_{}]", rest.split_once('"').unwrap().0.replace('.', "_"));
+        assert!(include_str!("../../.cargo/macos.toml").contains(&links), "it must name {links}");
+    }
+
+    #[test]
     fn names_are_unique() {
         let names: BTreeSet<_> = PROOFS.iter().map(|proof| proof.name).collect();
         assert_eq!(names.len(), PROOFS.len());
