@@ -16,7 +16,8 @@ pub struct Config {
     pub election_ticks: u32,
     /// Ticks between two heartbeats of a leader. Below `election_ticks`.
     pub heartbeat_ticks: u32,
-    /// Whether a candidate first checks that it could win, before it increments the term.
+    /// Whether a candidate first checks that it could win, before it increments the term. After two
+    /// election timeouts without a leader, it always checks.
     pub pre_vote: bool,
     /// Whether a leader steps down when a quorum has been silent for an election timeout.
     pub check_quorum: bool,

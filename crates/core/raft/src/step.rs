@@ -202,12 +202,11 @@ impl Raft {
 
     /// Handles a message from an earlier term, and tells its sender the current term if needed.
     fn step_older_term(&mut self, kind: MessageType, from: MemberId) {
-        let guarded = self.config.check_quorum || self.config.pre_vote;
         match kind {
             // The response carries this member's term, which makes the sender step down. Otherwise
             // a member whose term has run ahead could not rejoin: it ignores the leader, and its
             // own requests for votes do not raise the others' terms.
-            MessageType::MsgHeartbeat | MessageType::MsgApp if guarded => {
+            MessageType::MsgHeartbeat | MessageType::MsgApp => {
                 self.send(message::to(from, MessageType::MsgAppResp));
             }
             // etcd rejects only stale pre-votes. Stale votes are rejected here too: otherwise a

@@ -9,6 +9,11 @@ const PAIRS: u32 = 2_000;
 
 /// One of two voters, with one entry in its log.
 fn follower(id: u64, seed: u64) -> Raft {
+    member(id, vec![id, id ^ 1], 1, seed)
+}
+
+/// A member without pre-votes, which has applied its log up to its `last` entry.
+fn member(id: u64, voters: Vec<u64>, last: u64, seed: u64) -> Raft {
     let config = Config {
         id: MemberId(id),
         election_ticks: ELECTION_TICKS,
@@ -25,9 +30,9 @@ fn follower(id: u64, seed: u64) -> Raft {
         seed,
     };
     let restored = Restored {
-        base: Position { index: LogIndex(1), term: Term(1) },
-        conf_state: ConfState { voters: vec![id, id ^ 1], ..ConfState::default() },
-        hard_state: HardState { term: Some(1), vote: None, commit: Some(1) },
+        base: Position { index: LogIndex(last), term: Term(1) },
+        conf_state: ConfState { voters, ..ConfState::default() },
+        hard_state: HardState { term: Some(1), vote: None, commit: Some(last) },
         entries: Vec::new(),
     };
     Raft::new(config, restored).unwrap()
@@ -78,5 +83,39 @@ fn only_a_granted_vote_restarts_the_timeout() {
             raft.status().role == Role::Candidate
         });
         assert_eq!(campaigns, !is_granted);
+    }
+}
+
+/// Completes the writes of two members, and delivers their messages to each other.
+fn exchange(members: &mut [Raft; 2]) {
+    while let Some(sender) = members.iter_mut().find(|raft| raft.has_ready()) {
+        let ready = sender.ready();
+        let mut messages = ready.messages;
+        if let Some(append) = ready.append {
+            sender.appended(&append.receipt);
+            messages.extend(append.after);
+        }
+        for message in messages {
+            if let Some(to) = members.iter_mut().find(|raft| raft.id().0 == message.to()) {
+                to.step(message).unwrap();
+            }
+        }
+    }
+}
+
+/// Member 2 has missed that 3 became a voter, so it asks only 1, which is down. Its timeout is five
+/// times shorter. If it raised its term each time, every request of 3 would be out of date.
+#[test]
+fn a_candidate_that_knows_too_few_voters_does_not_prevent_an_election() {
+    for seed in 0..20 {
+        let mut members = [member(2, vec![1, 2], 1, seed), member(3, vec![1, 2, 3], 2, seed)];
+        let is_elected = (0..10 * ELECTION_TICKS).any(|_| {
+            for at in [0, 0, 0, 0, 0, 1] {
+                members[at].tick();
+                exchange(&mut members);
+            }
+            members[1].is_leader()
+        });
+        assert!(is_elected, "seed {seed}");
     }
 }
