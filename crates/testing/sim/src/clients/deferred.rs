@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use base::{MemberId, RequestId};
+use node::{Finder, Input};
 use prost::Message as _;
 use proto::etcdserverpb::TxnResponse;
 use proto::etcdserverpb::response_op::Response as OpResponse;
@@ -80,15 +81,18 @@ impl World {
     pub(super) fn send_rows(&mut self, id: MemberId, request: RequestId) -> Result<(), Failure> {
         let waiter = self.clients.waiting.remove(&(id, Waits::Request(request)));
         let Some(Waiter::Deferred(operation, mut deferred)) = waiter else { return Ok(()) };
-        if let Some(view) = self.member(id).map(|member| member.shared().view()) {
-            let is_pinned = !deferred.1.source.follow(&view);
-            self.coverage.add_if(is_pinned, Mark::RowsSentAfterCompaction);
-        }
+        let view = self.member(id).map(|member| member.shared().view());
+        let is_pinned = view.is_some_and(|view| !deferred.1.source.follow(&view));
+        self.coverage.add_if(is_pinned, Mark::RowsSentAfterCompaction);
         match complete(&deferred) {
             Ok(response) => {
                 self.coverage.add(Mark::RowsDeferred);
                 self.answer(operation, Outcome::Answered(response));
                 Ok(())
+            }
+            // Pinned rows are still read from the corrupt file that a snapshot has replaced.
+            Err(error) if is_pinned && self.was_repaired_within(id, SEND_DELAY_MAX) => {
+                self.input(id, Input::Damaged { by: Finder::Reader, what: error.to_string() })
             }
             Err(error) => self.unreadable(id, error.to_string()),
         }

@@ -4,6 +4,7 @@
 //! not synced, so corruption before a power loss could go undetected after it (decision 46).
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use base::{MemberId, Rng};
 use node::{Finder, Input};
@@ -150,6 +151,14 @@ impl World {
     /// Whether a member still has the database that was damaged.
     pub fn is_corrupt(&self, id: MemberId) -> bool {
         self.slots.get(&id).is_some_and(|slot| slot.corruption.is_some())
+    }
+
+    /// Whether a snapshot has replaced a member's corrupt database within the last `period`.
+    pub(crate) fn was_repaired_within(&self, id: MemberId, period: Duration) -> bool {
+        self.slots
+            .get(&id)
+            .and_then(|it| it.repaired_at)
+            .is_some_and(|at| self.now() <= at + period)
     }
 
     /// Removes the checksums of a member's database.

@@ -324,6 +324,7 @@ impl Slot {
             is_damaged: false,
             is_removal_proposed: false,
             corruption: None,
+            repaired_at: None,
             is_leaving: false,
             promises: Promises::default(),
         }

@@ -156,6 +156,8 @@ struct Slot {
     is_removal_proposed: bool,
     /// The corruption of the member's database, if any.
     corruption: Option<Corruption>,
+    /// When a snapshot last replaced a corrupt database.
+    repaired_at: Option<Moment>,
     /// Whether this process knows that its member was removed, and is about to exit.
     is_leaving: bool,
     promises: Promises,
@@ -343,7 +345,7 @@ impl World {
     }
 
     /// Gives an input to a running member.
-    fn input(&mut self, id: MemberId, input: Input) -> Result<(), Failure> {
+    pub(crate) fn input(&mut self, id: MemberId, input: Input) -> Result<(), Failure> {
         let Some(member) = self.member(id) else { return Ok(()) };
         member.inbox.push_back(input);
         self.follow(id)
@@ -459,7 +461,9 @@ impl World {
             }
             Shown::Installed(index) => {
                 self.coverage.add(Mark::SnapshotInstalled);
-                slot.corruption = None;
+                if slot.corruption.take().is_some() {
+                    slot.repaired_at = Some(now);
+                }
                 self.observer.begins(id);
                 if let Some(member) = &slot.member {
                     self.fingerprints.compare(id, index, &member.shared(), &mut self.coverage)?;
