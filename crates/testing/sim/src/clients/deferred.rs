@@ -84,6 +84,7 @@ impl World {
         let view = self.member(id).map(|member| member.shared().view());
         let is_pinned = view.is_some_and(|view| !deferred.1.source.follow(&view));
         self.coverage.add_if(is_pinned, Mark::RowsSentAfterCompaction);
+        let began = self.history.operations[operation].invoked;
         match complete(&deferred) {
             Ok(response) => {
                 self.coverage.add(Mark::RowsDeferred);
@@ -91,7 +92,9 @@ impl World {
                 Ok(())
             }
             // Pinned rows are still read from the corrupt file that a snapshot has replaced.
-            Err(error) if is_pinned && self.was_repaired_within(id, SEND_DELAY_MAX) => {
+            Err(error @ ReadError::Damaged(_))
+                if is_pinned && self.was_repaired_since(id, began) =>
+            {
                 self.input(id, Input::Damaged { by: Finder::Reader, what: error.to_string() })
             }
             Err(error) => self.unreadable(id, error.to_string()),

@@ -4,9 +4,8 @@
 //! not synced, so corruption before a power loss could go undetected after it (decision 46).
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use base::{MemberId, Rng};
+use base::{MemberId, Moment, Rng};
 use node::{Finder, Input};
 use storage::datadir::DataDir;
 use storage::disk::SimDisk;
@@ -153,12 +152,9 @@ impl World {
         self.slots.get(&id).is_some_and(|slot| slot.corruption.is_some())
     }
 
-    /// Whether a snapshot has replaced a member's corrupt database within the last `period`.
-    pub(crate) fn was_repaired_within(&self, id: MemberId, period: Duration) -> bool {
-        self.slots
-            .get(&id)
-            .and_then(|it| it.repaired_at)
-            .is_some_and(|at| self.now() <= at + period)
+    /// Whether a snapshot has replaced a member's corrupt database since `moment`.
+    pub(crate) fn was_repaired_since(&self, id: MemberId, moment: Moment) -> bool {
+        self.slots.get(&id).is_some_and(|slot| slot.repaired_at >= Some(moment))
     }
 
     /// Removes the checksums of a member's database.
