@@ -120,7 +120,7 @@ impl Raft {
         if self.can_campaign() {
             let term = self.term;
             self.log_info(format_args!("is starting a new election at term {term}"));
-            // Only the first attempt may skip the pre-vote. A member that cannot win would otherwise
+            // After two timeouts, always hold a pre-vote. A member that cannot win would otherwise
             // keep raising its term, and reject all requests of a slower candidate as out of date.
             let is_repeated = self.leaderless_elapsed / 2 >= self.config.election_ticks;
             let kind = match self.config.pre_vote || is_repeated {
