@@ -41,7 +41,13 @@ func TestSettingsChangeMemberByMember(t *testing.T) {
 	harness.Parallel(t)
 	clusters.EachMix(t, func(t *testing.T, mix clusters.Mix) {
 		c := harness.LaunchCluster(t, false, mix.Kinds())
-		l := startLoad(t, c, 3, harness.Seed(t))
+		l := expect.ResultOf(harness.NewLoad(harness.Endpoints(c.Running())))(t)
+		// With all its checks and these settings, etcd applies more slowly than the other two members commit. It could
+		// not finish its start under the full load, and promise 12 does not cover it.
+		if !harness.Full() || slices.Contains(mix.Kinds(), harness.Real) {
+			l.IdlePace = clusters.IdlePace
+		}
+		l.Start(3, harness.Seed(t))
 		all := slices.Concat(changedSettings, changedOwnSettings)
 		together := len(all)
 		if harness.Full() {

@@ -61,6 +61,9 @@ func EachMix(t *testing.T, run func(*testing.T, Mix), mixes ...Mix) {
 	}
 }
 
+// IdlePace is the pause of a load's workers while a test waits for something other than their writes.
+const IdlePace = 40 * time.Millisecond
+
 // StartPatientLoad starts a load on the running members, which retries each request for the given time.
 func StartPatientLoad(t *testing.T, c *harness.Cluster, workers int, seed int64, giveUp time.Duration) *harness.Load {
 	t.Helper()
@@ -71,7 +74,7 @@ func StartPatientLoad(t *testing.T, c *harness.Cluster, workers int, seed int64,
 	l.GiveUp = giveUp
 	if !harness.Full() {
 		// Leave the CPU to other tests while this one waits for the members' timers.
-		l.IdlePace = 40 * time.Millisecond
+		l.IdlePace = IdlePace
 	}
 	l.Start(workers, seed)
 	return l
