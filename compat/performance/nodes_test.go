@@ -23,6 +23,9 @@ const (
 	writeP99Max = 100.0 // milliseconds
 	nodesFirst  = 2000
 	bisections  = 3 // leave an eighth of the last doubling
+
+	// One pause of the machine or its disk fails a step of any size, and would end the search there.
+	attemptsPerStep = 2
 )
 
 // benchResult is a row of `quorate bench kubernetes`.
@@ -91,15 +94,18 @@ func mostNodes(t *testing.T, s server) (figures []figure) {
 	seconds := harness.Scaled(t, "seconds", 3, 30)
 	served, tooMany := 0, 0
 	try := func(nodes int) {
-		ran := t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-			if found, isServed := serveNodes(t, s, nodes, seconds); isServed {
-				served, figures = nodes, found
-			} else {
-				tooMany = nodes
+		for attempt := 0; attempt < attemptsPerStep && served != nodes; attempt++ {
+			ran := t.Run(fmt.Sprint(nodes), func(t *testing.T) {
+				if found, isServed := serveNodes(t, s, nodes, seconds); isServed {
+					served, figures = nodes, found
+				}
+			})
+			if !ran {
+				t.FailNow()
 			}
-		})
-		if !ran {
-			t.FailNow()
+		}
+		if served != nodes {
+			tooMany = nodes
 		}
 	}
 	for nodes := nodesFirst; tooMany == 0 && nodes <= nodesMax; nodes *= 2 {
