@@ -782,6 +782,15 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "raft-scripts",
+        claim: "The test scripts of etcd's Raft library give the same output with Quorate's.",
+        commands: &[
+            // Without Go, the tests would skip the scripts.
+            line("compat", &[], &["go", "mod", "download", "go.etcd.io/raft/v3"]),
+            line(".", &[], &["cargo", "test", "-p", "raft", "--test", "it", "upstream::"]),
+        ],
+    },
+    Proof {
         name: "v2-users",
         claim: "Programs written for the v2 API work with Quorate: python-etcd, and Patroni, \
                 which manages two PostgreSQL servers and fails over when the primary is lost.",

@@ -38,6 +38,7 @@ const PARTS: &[(&str, u32)] = &[
     ("upgrade", 100),
     ("continuous-backup", 1),
     ("etcd-suites", 100),
+    ("raft-scripts", 100),
     ("kubernetes-storage", 100),
     ("kubernetes-integration", 100),
     ("procedures", 100),
