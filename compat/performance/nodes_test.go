@@ -94,7 +94,7 @@ func mostNodes(t *testing.T, s server) (figures []figure) {
 	seconds := harness.Scaled(t, "seconds", 3, 30)
 	served, tooMany := 0, 0
 	try := func(nodes int) {
-		for attempt := 0; attempt < attemptsPerStep && served != nodes; attempt++ {
+		for range attemptsPerStep {
 			ran := t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 				if found, isServed := serveNodes(t, s, nodes, seconds); isServed {
 					served, figures = nodes, found
@@ -103,10 +103,11 @@ func mostNodes(t *testing.T, s server) (figures []figure) {
 			if !ran {
 				t.FailNow()
 			}
+			if served == nodes {
+				return
+			}
 		}
-		if served != nodes {
-			tooMany = nodes
-		}
+		tooMany = nodes
 	}
 	for nodes := nodesFirst; tooMany == 0 && nodes <= nodesMax; nodes *= 2 {
 		try(nodes)
