@@ -330,6 +330,10 @@ func TestDoctorRecallsAClientOfALearner(t *testing.T) {
 		t.Fatal("the learner accepts a put")
 	}
 	d.recalls("doctor", "recent-rejection", "is a learner", "remote-addr", "member promote")
+	d.Promote(learner)
+	expect.Eventually(t, "the advice ends with the promotion", func() bool {
+		return !strings.Contains(fmt.Sprint(d.report("doctor").recent), "is a learner")
+	})
 }
 
 // TestOnlyRootReadsRecentTrouble makes a member log a user name that would be a command for a shell or a terminal.

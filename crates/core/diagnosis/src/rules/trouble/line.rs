@@ -134,6 +134,10 @@ impl<'a> Line<'a> {
             {
                 Class::Routine
             }
+            // It has been promoted since, or a repair was the reason, which other lines report.
+            _ if message.contains("this member is a learner") && self.member.serves_clients() => {
+                Class::Routine
+            }
             Some((class, _)) => *class,
             None if *last_age_ms >= self.start_age_ms && !is_error => Class::Start,
             None if CLIENTS.iter().any(|it| self.field(it).is_some()) => Class::Rejection,
