@@ -26,7 +26,7 @@ pub(crate) const STARVED: &str = "starved";
 pub(crate) const PAUSED: &str = "paused";
 /// The topic of a peer port that rejects connections while members have trouble with each other.
 pub(crate) const PEER_REJECTED: &str = "peer-rejected";
-/// The topic of a peer port that rejects a certificate while links fail without a TLS error.
+/// The topic of a peer port that rejects a certificate, if nothing else explains the lost links.
 pub(crate) const PEER_REFUSING: &str = "peer-refusing";
 
 const EXPIRED: &str = "certificate-expired";

@@ -11,9 +11,9 @@ use crate::remedy::Remedy;
 /// The different remedies that one finding shows.
 const STEPS_MAX: usize = 3;
 
-/// `lines` has the newest first. A certificate that a peer port rejects is the cause if
+/// `lines` has the newest first. Without `has_peer_trouble`, no member can be failing at TLS, so a
+/// connection that a peer port rejects comes from a stranger, unless it had a certificate and
 /// `has_lost_links`: a member whose certificate is rejected after the handshake sees no TLS error.
-/// Otherwise, without `has_peer_trouble`, a connection that the port rejects comes from a stranger.
 pub(super) fn describe(
     cluster: &Summary,
     lines: Vec<Line<'_>>,
@@ -44,9 +44,8 @@ pub(super) fn describe(
                 (as_cause, "recent-warning", format!("{who} logged: {message}."), step)
             }
             (Class::Start, None) => {
-                let latest = lines[0].message();
-                let summary = format!("{who} logged warnings at the start, the latest: {latest}.");
-                (Rank::Start, "recent-start", summary, "Check that each warning is intended.")
+                let step = "Check that each warning is intended.";
+                (Rank::Start, "recent-start", format!("{who} logged warnings at the start."), step)
             }
             (_, None) => {
                 let step = "Unless an earlier finding or a restart explains this, look for large \
@@ -70,20 +69,26 @@ pub(super) fn describe(
             "a peer has exited because of an error" if !links::has_returned(cluster, &lines[0]) => {
                 (rank, EXITED)
             }
+            // A member that cannot read its own files rejects all peers.
+            "rejected connection on peer endpoint"
+                if has_lost_links && lines[0].field("reason") == Some("own-files") =>
+            {
+                (as_cause, PEER_REFUSING)
+            }
+            _ if class == Class::Rejection && rank != Rank::Rejection => (rank, PEER_REJECTED),
             "rejected connection on peer endpoint"
                 if has_lost_links && lines[0].field("subject").is_some() =>
             {
                 (as_cause, PEER_REFUSING)
             }
-            _ if class == Class::Rejection && rank != Rank::Rejection => (rank, PEER_REJECTED),
             _ => (rank, kind),
         };
         // A rejected peer is known only by its address.
         let subjects = lines.iter().filter(|_| ![PEER_REJECTED, PEER_REFUSING].contains(&topic));
         let members = subjects.map(|it| it.peer().unwrap_or(it.member.member.id)).collect();
-        let cause = match class {
-            Class::Effect => format!("The latest line: {}.", lines[0].message()),
-            _ => lines[0].gist(),
+        let cause = match message {
+            Some(_) => lines[0].gist(),
+            None => format!("The latest line: {}.", lines[0].message()),
         };
         let problem = Problem::new(Advice, kind, summary, evidence, remedy);
         Item { rank, problem: Problem { cause, topic, members, ..problem } }

@@ -67,7 +67,6 @@ fn causes_precede_strangers_effects_and_the_start_and_all_are_advice() {
     assert_eq!(kinds(&found), "warning disk rejection link slowness start");
     assert!(!found.findings.iter().any(needs_action));
     assert_eq!(found.findings[0].remedy[0].text, "Run \"this\".");
-    assert!(found.findings[5].summary.ends_with("unrecognized environment variable."));
     assert!(!format!("{found:?}").contains("simple token"));
 }
 

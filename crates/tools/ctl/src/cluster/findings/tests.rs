@@ -201,13 +201,21 @@ fn an_incident_gets_one_short_paragraph_with_its_cause() {
 fn a_revoked_peer_is_not_blamed_on_the_network() {
     let rejection = "rejected connection on peer endpoint";
     let revoked = [("subject", "CN=m3"), ("remote-addr", "a"), ("error", "serial 3 revoked")];
-    for cluster in [Cluster::new(), Cluster::new().silent(3, None)] {
-        let text = cluster.cut("connection closed").logs(1, rejection, &revoked).text();
-        assert!(kinds(&text).len() == 1 && text.contains("serial 3 revoked"), "{text}");
-    }
+    let text = Cluster::new().cut("connection closed").logs(1, rejection, &revoked).text();
+    assert!(kinds(&text).len() == 1 && text.contains("serial 3 revoked"), "{text}");
     // A connection without a certificate may be a stranger's.
     let text = Cluster::new().cut("connection closed").logs(1, rejection, &revoked[1..]).text();
     assert_eq!(kinds(&text), ["link-down", "recent-rejection"], "{text}");
+}
+
+#[test]
+fn an_unreadable_file_explains_a_silent_peer_but_a_stranger_does_not() {
+    for (reason, is_blamed) in [("own-files", true), ("unknown-authority", false)] {
+        let fields = [("subject", "CN=a"), ("remote-addr", "a"), ("reason", reason)];
+        let cluster = Cluster::new().cut("connection closed").silent(3, None);
+        let text = cluster.logs(1, "rejected connection on peer endpoint", &fields).text();
+        assert_eq!(text.contains("Likely cause: m1 logged: rejected"), is_blamed, "{text}");
+    }
 }
 
 #[test]
