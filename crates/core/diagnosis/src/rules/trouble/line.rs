@@ -134,7 +134,7 @@ impl<'a> Line<'a> {
             {
                 Class::Routine
             }
-            // It has been promoted since, or a repair was the reason, which other lines report.
+            // The member is no longer a learner, or was under repair, which other lines report.
             _ if message.contains("this member is a learner") && self.member.serves_clients() => {
                 Class::Routine
             }

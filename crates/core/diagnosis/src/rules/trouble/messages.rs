@@ -61,6 +61,10 @@ pub(super) fn describe(
         }
         let remedy = steps.iter().fold(Remedy::default(), |remedy, text| remedy.step(text));
         let evidence = lines.iter().map(|it| it.evidence(cluster, message.is_none()));
+        let is_peer_trouble = class == Class::Rejection && rank != Rank::Rejection;
+        // A member that cannot read its own TLS files rejects all peers.
+        let explains_lost_links = lines[0].field("reason") == Some("own-files")
+            || (!is_peer_trouble && lines[0].field("subject").is_some());
         let (rank, topic) = match message.as_deref().unwrap_or("") {
             THROTTLED if !is_starved => (Rank::SlowDisk, THROTTLED),
             THROTTLED if rank == Rank::Cause => (Rank::Starved, STARVED),
@@ -69,18 +73,10 @@ pub(super) fn describe(
             "a peer has exited because of an error" if !links::has_returned(cluster, &lines[0]) => {
                 (rank, EXITED)
             }
-            // A member that cannot read its own files rejects all peers.
-            "rejected connection on peer endpoint"
-                if has_lost_links && lines[0].field("reason") == Some("own-files") =>
-            {
+            "rejected connection on peer endpoint" if has_lost_links && explains_lost_links => {
                 (as_cause, PEER_REFUSING)
             }
-            _ if class == Class::Rejection && rank != Rank::Rejection => (rank, PEER_REJECTED),
-            "rejected connection on peer endpoint"
-                if has_lost_links && lines[0].field("subject").is_some() =>
-            {
-                (as_cause, PEER_REFUSING)
-            }
+            _ if is_peer_trouble => (rank, PEER_REJECTED),
             _ => (rank, kind),
         };
         // A rejected peer is known only by its address.
