@@ -33,6 +33,12 @@ pub fn name_or(default: &'static str) -> &'static str {
     NAME.get().map_or(default, String::as_str)
 }
 
+/// Whether the tool runs under the link `etcdctl` or `etcdutl`. The links keep etcd's behaviour in
+/// the few cases that `COMPAT.md` lists.
+pub fn is_etcd_link() -> bool {
+    matches!(name_or(""), "etcdctl" | "etcdutl")
+}
+
 /// The `help` command.
 pub const HELP: Command = Command {
     name: "help",
