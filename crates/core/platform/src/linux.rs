@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr;
@@ -22,11 +23,11 @@ use rustix::rand::GetRandomFlags;
 
 use crate::{Seek, portable};
 
-/// Reserves disk space from the start of the file to `len`, and extends the file. Fails with
+/// Reserves disk space for a range that is not empty, and extends the file to its end. Fails with
 /// `Unsupported` if the file system cannot do that.
-pub fn reserve(file: &File, len: u64) -> io::Result<()> {
-    let len = signed(len)?;
-    reserve_by(|| fallocate(file, FallocateFlags::empty(), 0, len))
+pub fn reserve(file: &File, range: Range<u64>) -> io::Result<()> {
+    let (offset, len) = (signed(range.start)?, signed(range.end - range.start)?);
+    reserve_by(|| fallocate(file, FallocateFlags::empty(), offset, len))
 }
 
 fn reserve_by(mut fallocate: impl FnMut() -> nix::Result<()>) -> io::Result<()> {

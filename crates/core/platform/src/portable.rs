@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::os::unix::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,7 +24,7 @@ fn unsupported<T>() -> io::Result<T> {
 }
 
 /// Fails with `Unsupported`. The caller extends the file without reserving space.
-pub fn reserve(_file: &File, _len: u64) -> io::Result<()> {
+pub fn reserve(_file: &File, _range: Range<u64>) -> io::Result<()> {
     unsupported()
 }
 

@@ -113,7 +113,7 @@ pub trait File: Send + Sync {
     }
     /// Truncates the file, or extends it with zeros, to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Extends the file to `len` bytes and reserves the disk space for later writes.
+    /// Extends the file to `len` bytes and reserves the disk space for the added bytes.
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Makes written bytes and the length durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;

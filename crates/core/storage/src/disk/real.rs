@@ -169,12 +169,16 @@ impl File for RealFile {
 fn allocate_by(
     file: &fs::File,
     len: u64,
-    reserve: impl FnOnce(&fs::File, u64) -> io::Result<()>,
+    reserve: impl FnOnce(&fs::File, Range<u64>) -> io::Result<()>,
 ) -> io::Result<()> {
-    match reserve(file, len) {
-        Err(error) if error.kind() != io::ErrorKind::Unsupported => Err(error),
-        Err(_) if file.metadata()?.len() < len => file.set_len(len),
-        _ => Ok(()),
+    // XFS and ZFS demand free space for the whole range, even for blocks that the file already has.
+    let added = file.metadata()?.len()..len;
+    if added.is_empty() {
+        return Ok(());
+    }
+    match reserve(file, added) {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => file.set_len(len),
+        result => result,
     }
 }
 
@@ -296,6 +300,22 @@ mod tests {
         assert_eq!(&bytes, b"abc\0\0");
         let end = file.read_exact_at(&mut bytes, (1 << 20) - 4).unwrap_err();
         assert_eq!(end.kind(), io::ErrorKind::UnexpectedEof);
+    }
+
+    #[test]
+    fn a_file_that_grows_reserves_only_what_it_adds() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(4096).unwrap();
+        let reserved = [8192, 4096, 10].map(|len| {
+            let mut reserved = None;
+            let note = |_: &fs::File, range| {
+                reserved = Some(range);
+                Ok(())
+            };
+            allocate_by(&file, len, note).unwrap();
+            reserved
+        });
+        assert_eq!(reserved, [Some(4096..8192), None, None]);
     }
 
     #[test]
