@@ -17,6 +17,7 @@ pub mod portable;
 
 pub mod cgroup;
 pub mod clock;
+pub mod closing;
 pub mod file;
 pub mod others;
 pub mod owner;

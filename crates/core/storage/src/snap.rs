@@ -14,6 +14,7 @@
 //! `server/etcdserver/api/membership` of etcd v3.7.
 
 use std::io;
+use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -147,62 +148,47 @@ impl Snapshots {
         }
     }
 
-    /// The number of snapshots beyond the newest `keep`.
-    pub fn obsolete(&self, keep: usize) -> Result<usize, Error> {
-        Ok(self.names(".snap", 2)?.len().saturating_sub(keep))
+    /// All but the newest `keep` snapshots and the newest `keep` received databases. Snapshots
+    /// beyond `recorded` are ignored, because a restart may not find their WAL records.
+    pub fn obsolete(&self, keep: usize, recorded: LogIndex) -> Result<Vec<PathBuf>, Error> {
+        let kinds = [self.by_index(".snap", 2, |index| index <= recorded)?, self.received(..)?];
+        let oldest = |mut paths: Vec<PathBuf>| {
+            paths.truncate(paths.len().saturating_sub(keep));
+            paths
+        };
+        Ok(kinds.into_iter().flat_map(oldest).collect())
     }
 
-    /// Removes all but the newest `keep` snapshots and the newest `keep` received databases, and
-    /// returns the removed paths. Snapshots beyond `recorded` are ignored, because a restart may
-    /// not find their WAL records. The directory is not synced: a file that reappears after a crash
-    /// is removed again.
-    pub fn purge(&self, keep: usize, recorded: LogIndex) -> Result<Vec<PathBuf>, Error> {
-        let mut snapshots = self.names(".snap", 2)?;
-        snapshots.retain(|name| index_of(name, ".snap").is_some_and(|index| index <= recorded));
-        let mut removed = Vec::new();
-        for names in [snapshots, self.names(".snap.db", 1)?] {
-            for name in &names[..names.len().saturating_sub(keep)] {
-                removed.push(self.remove(name)?);
-            }
-        }
-        Ok(removed)
+    /// The databases that were received with a snapshot at one of these indexes.
+    pub fn received(&self, indexes: impl RangeBounds<LogIndex>) -> Result<Vec<PathBuf>, Error> {
+        self.by_index(".snap.db", 1, |index| indexes.contains(&index))
     }
 
     /// Removes snapshots beyond `newest`, whose WAL records were lost in a crash. They are never
     /// read, and they would make etcd's purge remove a snapshot that is still needed.
     pub fn remove_unrecorded(&self, newest: LogIndex) -> Result<Vec<PathBuf>, Error> {
-        self.remove_by_index(".snap", 2, |index| index > newest)
+        let paths = self.by_index(".snap", 2, |index| index > newest)?;
+        for path in &paths {
+            let failed = |source| Error { path: path.clone(), action: "remove", source };
+            self.disk.remove(path).map_err(failed)?;
+        }
+        if !paths.is_empty() {
+            let failed = |source| Error { path: self.dir.clone(), action: "sync", source };
+            self.disk.sync_dir(&self.dir).map_err(failed)?;
+        }
+        Ok(paths)
     }
 
-    /// Removes received databases that are older than the snapshot at `index`: they will not be
-    /// installed.
-    pub fn release_received(&self, index: LogIndex) -> Result<Vec<PathBuf>, Error> {
-        self.remove_by_index(".snap.db", 1, |received| received < index)
-    }
-
-    /// Removes the database received with the snapshot at `index`, which is not to be installed.
-    pub fn discard_received(&self, index: LogIndex) -> Result<Vec<PathBuf>, Error> {
-        self.remove_by_index(".snap.db", 1, |received| received == index)
-    }
-
-    /// Removes the files of one kind whose log index matches.
-    fn remove_by_index(
+    /// The paths of the files of one kind whose log index matches.
+    fn by_index(
         &self,
         suffix: &str,
         numbers: usize,
         matches: impl Fn(LogIndex) -> bool,
     ) -> Result<Vec<PathBuf>, Error> {
-        let mut removed = Vec::new();
-        for name in self.names(suffix, numbers)? {
-            if index_of(&name, suffix).is_some_and(&matches) {
-                removed.push(self.remove(&name)?);
-            }
-        }
-        if !removed.is_empty() {
-            let failed = |source| Error { path: self.dir.clone(), action: "sync", source };
-            self.disk.sync_dir(&self.dir).map_err(failed)?;
-        }
-        Ok(removed)
+        let mut names = self.names(suffix, numbers)?;
+        names.retain(|name| index_of(name, suffix).is_some_and(&matches));
+        Ok(names.iter().map(|name| self.dir.join(name)).collect())
     }
 
     /// Lists, in sorted order, the files named with `numbers` hexadecimal numbers and `suffix`.
@@ -220,14 +206,6 @@ impl Snapshots {
             })
         };
         Ok(listed.into_iter().filter(matches).collect())
-    }
-
-    fn remove(&self, name: &Path) -> Result<PathBuf, Error> {
-        let path = self.dir.join(name);
-        match self.disk.remove(&path) {
-            Ok(()) => Ok(path),
-            Err(source) => Err(Error { path, action: "remove", source }),
-        }
     }
 }
 
@@ -397,8 +375,10 @@ mod tests {
         }
         let other = disk.open(Path::new("/snap/db"), Open::Create).unwrap();
         drop(other);
-        assert_eq!(files.release_received(LogIndex(3)).unwrap().len(), 2);
-        let removed = files.purge(4, LogIndex(7)).unwrap();
+        let released = files.received(..LogIndex(3)).unwrap();
+        assert_eq!(released.len(), 2);
+        released.iter().for_each(|path| disk.remove(path).unwrap());
+        let removed = files.obsolete(4, LogIndex(7)).unwrap();
         let names: Vec<_> = removed.iter().map(|path| path.display().to_string()).collect();
         assert_eq!(
             names,
@@ -409,7 +389,6 @@ mod tests {
                 "/snap/0000000000000003.snap.db",
             ]
         );
-        assert_eq!(disk.list(Path::new("/snap")).unwrap().len(), 9);
     }
 
     #[test]
@@ -418,8 +397,9 @@ mod tests {
         for index in [10, 20, 30] {
             files.save(&snapshot(1, index)).unwrap();
         }
-        assert_eq!(files.purge(1, LogIndex(20)).unwrap(), [files.path(Term(1), LogIndex(10))]);
-        assert_eq!(files.purge(1, LogIndex(30)).unwrap(), [files.path(Term(1), LogIndex(20))]);
+        let older = [10, 20].map(|index| files.path(Term(1), LogIndex(index)));
+        assert_eq!(files.obsolete(1, LogIndex(20)).unwrap(), older[..1]);
+        assert_eq!(files.obsolete(1, LogIndex(30)).unwrap(), older);
     }
 
     #[test]

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use base::{LogIndex, Moment};
 use storage::bolt::{self, Database, Seal};
 use storage::datadir::DataDir;
-use storage::disk::Disk;
+use storage::disk::{Disk, Open};
 use store::Store;
 use store::v2::Census;
 use thiserror::Error;
@@ -125,6 +125,8 @@ pub(crate) fn put_in_place(
 ) -> Result<Database, ReceivedError> {
     let (received, path) = (files.dir.received(index), files.dir.database());
     let failed = |path, action, source| ReceivedError::Move { path, action, source };
+    // While a file is open, removing it only removes its name. No thread waits for its last close.
+    let _replaced = [&path, &files.dir.sums()].map(|old| files.disk.open(old, Open::Read));
     let renamed = files.disk.rename(&received, &path);
     renamed.map_err(|source| failed(received, "rename", source))?;
     let snap = files.dir.snap();

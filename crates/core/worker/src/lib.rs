@@ -2,7 +2,7 @@
 //! that fills their queues. Each worker is a plain synchronous object.
 //!
 //! ```text
-//!            ┌─ log ────► LogWorker     Wal, received snapshots
+//!            ┌─ log ────► LogWorker     Wal, received snapshots ─► PurgeWorker  old files
 //!  pump::Pump┼─ apply ──► ApplyWorker   Store            ─┐ Exchange: frozen changes,
 //!   (Node)   └─ commit ─► CommitWorker  bolt::Database   ─┘          committed views,
 //!                                                                    views for snapshots,
@@ -34,6 +34,7 @@ mod old_entries;
 mod old_members;
 pub mod origin;
 pub mod pump;
+mod purge;
 mod reception;
 mod record;
 pub mod removal;
@@ -55,6 +56,7 @@ pub use exchange::Exchange;
 pub use install::{DataFiles, ReceivedError, verify_received};
 pub use job::ApplyJob;
 pub use log::{LogWorker, Logged};
+pub use purge::PurgeWorker;
 pub use reception::Reception;
 pub use snapshot_file::Saved;
 pub use sweep_pace::SweepBounds;
@@ -69,6 +71,14 @@ pub enum Fatal {
     /// A snapshot file cannot be written.
     #[error("snapshot: {0}")]
     Snapshot(#[from] storage::snap::Error),
+    /// An old file cannot be removed.
+    #[error("{}: cannot remove: {source}", path.display())]
+    Purge {
+        /// The file.
+        path: std::path::PathBuf,
+        /// The operating system's error.
+        source: std::io::Error,
+    },
     /// The database cannot be written.
     #[error("database: {0}")]
     Database(#[from] storage::bolt::Error),

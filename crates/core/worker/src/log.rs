@@ -1,7 +1,8 @@
-//! The log worker, which owns the write-ahead log, saves received snapshots and deletes old files.
+//! The log worker, which owns the write-ahead log, saves received snapshots, and chooses the old
+//! files that the purge worker removes.
 //!
 //! *Invariants.* The writes of a batch cost at most one sync, except for a received snapshot, whose
-//! file is synced before its record in the log. Files are deleted after the writes of the batch.
+//! file is synced before its record in the log. Files are chosen after the writes of the batch.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use node::{Input, LogEffect, LogReceipt};
 use proto::{raftpb, walpb};
 use storage::disk::Disk;
 use storage::snap::Snapshots;
-use storage::wal::{self, Wal};
+use storage::wal::Wal;
 
-use crate::Fatal;
 use crate::old_entries::OldEntries;
 use crate::snapshot_file::{self, Saved};
+use crate::{Fatal, PurgeWorker};
 
 /// The result of a batch of effects.
 #[derive(Debug, Default)]
@@ -32,10 +33,8 @@ pub struct Logged {
     pub saved: Vec<Saved>,
     /// The indexes of the snapshots that were recorded in the log.
     pub recorded: Vec<LogIndex>,
-    /// Files that were removed.
-    pub purged: Vec<PathBuf>,
-    /// The number of files that wait for their removal, if they were counted.
-    pub obsolete: Option<usize>,
+    /// Whether the purge worker has been given files, or a new count of them.
+    pub has_chosen: bool,
 }
 
 /// Executes the log effects.
@@ -48,6 +47,7 @@ pub struct LogWorker {
     snapshots_max: usize,
     clock: Arc<dyn Clock>,
     old_entries: OldEntries,
+    purge: Arc<PurgeWorker>,
 }
 
 impl LogWorker {
@@ -64,6 +64,7 @@ impl LogWorker {
         let unbounded = |retained| if retained == 0 { usize::MAX } else { retained };
         let (segments_max, snapshots_max) = (unbounded(retained.0), unbounded(retained.1));
         Self {
+            purge: Arc::new(PurgeWorker::new(Arc::clone(&disk))),
             wal,
             snapshots,
             disk,
@@ -75,14 +76,19 @@ impl LogWorker {
         }
     }
 
+    /// The worker that removes the files which this one has chosen.
+    pub const fn purge(&self) -> &Arc<PurgeWorker> {
+        &self.purge
+    }
+
     /// See [`Wal::needed`].
     pub fn needed_segments(&self) -> std::ops::Range<u64> {
         self.wal.needed()
     }
 
     /// Executes the effects with a single sync for all appends and snapshot records. Saving a
-    /// received snapshot and removing files need further syncs. `on_progress` is called between
-    /// the syncs, so that a slow disk does not appear stalled.
+    /// received snapshot needs further syncs. `on_progress` is called between the syncs, so that a
+    /// slow disk does not appear stalled. Do not call this while [`PurgeWorker::is_behind`].
     pub fn run(
         &mut self,
         effects: Vec<LogEffect>,
@@ -94,6 +100,7 @@ impl LogWorker {
         let mut must_sync = false;
         let mut since_sync = 0;
         let mut removals = Vec::new();
+        let segments_end = self.wal.needed().end;
         for effect in effects {
             match effect {
                 LogEffect::Append { snapshot, entries, hard_state, must_sync: must } => {
@@ -142,12 +149,14 @@ impl LogWorker {
         if must_sync {
             self.sync(&mut logged)?;
             mark_synced(&mut logged.receipts[since_sync..]);
-            if !removals.is_empty() {
-                on_progress();
-            }
         }
+        let created = (self.wal.needed().end - segments_end) as usize + logged.recorded.len();
+        if created > 0 {
+            self.purge.note_created(created, self.wal.is_disk_almost_full());
+        }
+        logged.has_chosen = !removals.is_empty();
         for removal in removals {
-            self.remove(removal, &mut logged, on_progress)?;
+            self.choose(removal)?;
         }
         Ok(logged)
     }
@@ -204,19 +213,13 @@ impl LogWorker {
         Ok(index)
     }
 
-    fn remove(
-        &mut self,
-        removal: Removal,
-        logged: &mut Logged,
-        on_progress: &dyn Fn(),
-    ) -> Result<(), Fatal> {
-        // If `removed` has any paths, their directory has just been synced.
-        let removed = match removal {
+    fn choose(&mut self, removal: Removal) -> Result<(), Fatal> {
+        let files = match removal {
             Removal::Release(index) => {
                 self.wal.release_to(index)?;
-                self.snapshots.release_received(index)?
+                self.snapshots.received(..index)?
             }
-            Removal::Discard(index) => self.snapshots.discard_received(index)?,
+            Removal::Discard(index) => self.snapshots.received(index..=index)?,
             Removal::Purge(recorded, needed) => {
                 let mut segments = self.segments_max;
                 match needed {
@@ -225,16 +228,12 @@ impl LogWorker {
                     }
                     None => self.old_entries = OldEntries::default(),
                 }
-                logged.purged.extend(self.snapshots.purge(self.snapshots_max, recorded)?);
-                wal::purge(&*self.disk, &self.wal_dir, segments)?
+                let snapshots = self.snapshots.obsolete(self.snapshots_max, recorded)?;
+                [snapshots, self.wal.obsolete(segments)?].concat()
             }
         };
-        if !removed.is_empty() {
-            on_progress();
-        }
-        logged.purged.extend(removed);
-        let segments = self.wal.obsolete(self.segments_max)?;
-        logged.obsolete = Some(segments + self.snapshots.obsolete(self.snapshots_max)?);
+        let snapshots = self.snapshots.obsolete(self.snapshots_max, LogIndex(u64::MAX))?;
+        self.purge.choose(files, snapshots.len() + self.wal.obsolete(self.segments_max)?.len());
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use platform::closing::ClosedAside;
 use platform::{Seek, lock_description, seek, unlock_description};
 use rustix::io::{pwritev, retry_on_intr};
 
@@ -42,7 +43,7 @@ impl Disk for Real {
         if how == Open::Read && file.metadata()?.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile(file.into())))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -85,7 +86,7 @@ impl Disk for Real {
     }
 }
 
-struct RealFile(fs::File);
+struct RealFile(ClosedAside);
 
 impl Drop for RealFile {
     /// Closing alone would not release a lock while a child process that another thread has forked
@@ -123,7 +124,7 @@ impl File for RealFile {
         let mut slices = Vec::from_iter(parts.map(|part| IoSlice::new(part)));
         let mut rest = &mut slices[..];
         while !rest.is_empty() {
-            let written = retry_on_intr(|| pwritev(&self.0, rest, offset))?;
+            let written = retry_on_intr(|| pwritev(&*self.0, rest, offset))?;
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
@@ -229,11 +230,11 @@ mod tests {
     fn a_copy_of_the_descriptor_does_not_keep_a_lock() {
         let path = tempfile::NamedTempFile::new().unwrap();
         for lock in [Lock::Ofd, Lock::Flock] {
-            let first = RealFile(path.reopen().unwrap());
+            let first = RealFile(path.reopen().unwrap().into());
             first.try_lock(lock).unwrap();
             let _inherited = first.0.try_clone().unwrap();
             drop(first);
-            RealFile(path.reopen().unwrap()).try_lock(lock).unwrap();
+            RealFile(path.reopen().unwrap().into()).try_lock(lock).unwrap();
         }
     }
 

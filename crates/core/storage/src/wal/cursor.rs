@@ -154,7 +154,7 @@ mod tests {
     use proto::raftpb::ConfState;
     use proto::walpb;
 
-    use super::super::{Options, Wal, purge};
+    use super::super::{Options, Wal};
     use super::*;
     use crate::disk::SimDisk;
 
@@ -234,7 +234,9 @@ mod tests {
         log.append(7..=9, 1, 9);
         log.snapshot(9, 1);
         log.1.release_to(LogIndex(9)).unwrap();
-        assert_eq!(purge(&*log.0, Path::new("/w"), 1).unwrap().len(), 2);
+        let obsolete = log.1.obsolete(1).unwrap();
+        assert_eq!(obsolete.len(), 2);
+        obsolete.iter().for_each(|path| log.0.remove(path).unwrap());
         assert_eq!(read(&mut cursor, 9, 1), []);
         assert_eq!(read(&mut log.cursor(4), 9, 1), [(7, 1), (8, 1), (9, 1)]);
     }

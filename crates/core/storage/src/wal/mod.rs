@@ -170,8 +170,8 @@ pub struct ReadLocks {
     _segments: Vec<Segment>,
 }
 
-/// Blocks appends to a WAL and the removal of its segments until the locks are dropped. Skips a
-/// segment that cannot be opened, because reading it later reports the error.
+/// Keeps a member from opening the WAL until the locks are dropped. Skips a segment
+/// that cannot be opened, because reading it later reports the error.
 pub fn lock_to_read(disk: &dyn Disk, dir: &Path) -> Result<ReadLocks, Error> {
     let names = segment::list(disk, dir).context("list", dir)?;
     let mut locked = Vec::new();
@@ -204,37 +204,28 @@ pub fn sequences(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {
     Ok(segment::list(disk, dir)?.iter().map(|name| name.sequence).collect())
 }
 
-/// Removes the oldest segments until `keep` are left or one is in use, and returns their paths.
-pub fn purge(disk: &dyn Disk, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, Error> {
-    let names = segment::list(disk, dir).context("list", dir)?;
-    let mut removed = Vec::new();
-    for name in &names[..names.len().saturating_sub(keep)] {
-        let path = name.path(dir);
-        let file = disk.open(&path, Open::Write).context("open", &path)?;
-        match segment::lock(&*file, &path) {
-            Err(Error::Locked { .. }) => break,
-            other => other?,
-        }
-        disk.remove(&path).context("remove", &path)?;
-        removed.push(path);
-    }
-    if !removed.is_empty() {
-        disk.sync_dir(dir).context("sync", dir)?;
-    }
-    Ok(removed)
-}
-
 impl Wal {
     /// The number of newest segments that hold the entries after `index`, within `bytes_max`.
     /// It is lower if the disk would otherwise fill up.
     pub fn segments_after(&self, index: LogIndex, bytes_max: u64) -> Result<usize, Error> {
         let names = segment::list(&*self.disk, &self.dir).context("list", &self.dir)?;
         let count = names.len() - names.iter().rposition(|name| name.first <= index).unwrap_or(0);
-        let segments =
-            |bytes: u64| usize::try_from(bytes / self.options.segment_bytes).unwrap_or(usize::MAX);
-        let free = self.disk.free_bytes(&self.dir).map_or(usize::MAX, segments);
-        let room = names.len().saturating_add(free).saturating_sub(FREE_SEGMENTS_MIN);
-        Ok(count.min(segments(bytes_max)).min(room))
+        let room =
+            names.len().saturating_add(self.free_segments()).saturating_sub(FREE_SEGMENTS_MIN);
+        Ok(count.min(self.segments_in(bytes_max)).min(room))
+    }
+
+    /// Whether the disk may fill up unless old segments are removed.
+    pub fn is_disk_almost_full(&self) -> bool {
+        self.free_segments() < FREE_SEGMENTS_MIN
+    }
+
+    fn free_segments(&self) -> usize {
+        self.disk.free_bytes(&self.dir).map_or(usize::MAX, |bytes| self.segments_in(bytes))
+    }
+
+    fn segments_in(&self, bytes: u64) -> usize {
+        usize::try_from(bytes / self.options.segment_bytes).unwrap_or(usize::MAX)
     }
 
     /// Creates a WAL in `dir` atomically, by building it in `<dir>.tmp` and renaming that.
@@ -378,8 +369,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Releases the locks of the segments that hold nothing after `index`, so that [`purge`] may
-    /// remove them. The snapshot at `index` must be recorded and synced.
+    /// Releases the locks of the segments that hold nothing after `index`, which makes them
+    /// [obsolete](Self::obsolete). The snapshot at `index` must be recorded and synced.
     pub fn release_to(&mut self, index: LogIndex) -> Result<(), Error> {
         self.check()?;
         self.segments.drain(..self.segment_of(index));
@@ -391,10 +382,13 @@ impl Wal {
         self.segments[0].name.sequence..self.tail().name.sequence + 1
     }
 
-    /// The number of released segments beyond the newest `keep` segments.
-    pub fn obsolete(&self, keep: usize) -> Result<usize, Error> {
-        let names = segment::list(&*self.disk, &self.dir).context("list", &self.dir)?;
-        Ok(names.len().saturating_sub(keep.max(self.segments.len())))
+    /// The released segments beyond the newest `keep` segments. They must be removed in this order,
+    /// oldest first.
+    pub fn obsolete(&self, keep: usize) -> Result<Vec<PathBuf>, Error> {
+        let mut names = segment::list(&*self.disk, &self.dir).context("list", &self.dir)?;
+        names.truncate(names.len().saturating_sub(keep));
+        names.retain(|name| name.sequence < self.needed().start);
+        Ok(names.iter().map(|name| name.path(&self.dir)).collect())
     }
 
     /// The position of the oldest segment needed from `index` on: the last that starts before it.
@@ -457,7 +451,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Truncates the tail segment to its used length and continues in a new segment.
+    /// Continues in a new segment. The tail has outgrown its reserved space, unless a process with
+    /// larger segments reserved it.
     fn cut(&mut self) -> Result<(), Error> {
         self.flush()?;
         let cut = self.cut_to_spare();
@@ -468,7 +463,9 @@ impl Wal {
 
     fn cut_to_spare(&mut self) -> Result<(), Error> {
         let tail = self.tail();
-        tail.file.set_len(self.offset).context("truncate", &tail.path)?;
+        if tail.file.len().context("get the size of", &tail.path)? > self.offset {
+            tail.file.set_len(self.offset).context("truncate", &tail.path)?;
+        }
         let name = Name { sequence: tail.name.sequence + 1, first: self.last.next() };
         // Sync this segment before the next one gets its name. Replay rejects a torn end in any
         // segment but the last.

@@ -42,7 +42,7 @@ pub(crate) fn hex(digits: &str) -> Option<u64> {
     if plain { u64::from_str_radix(digits, 16).ok() } else { None }
 }
 
-/// An open segment. A locked segment cannot be purged.
+/// An open segment.
 pub(super) struct Segment {
     pub(super) name: Name,
     pub(super) path: PathBuf,

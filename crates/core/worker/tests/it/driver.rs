@@ -409,6 +409,10 @@ impl Member {
         self.doing = Doing::Other;
         match rng.below(16) {
             0..4 => self.pump(rng, history)?,
+            4 if self.log.purge().has_work() => {
+                self.doing = Doing::Purge;
+                self.log.purge().remove_next()?;
+            }
             4..7 => self.run_log(rng)?,
             7..10 => self.run_apply(history)?,
             10 | 11 => self.run_commit()?,
@@ -480,30 +484,20 @@ impl Member {
     }
 
     fn run_log(&mut self, rng: &mut Rng) -> Result<(), Fatal> {
-        if self.queues.log.is_empty() {
+        if self.queues.log.is_empty() || self.log.purge().is_behind() {
             return Ok(());
         }
         let count = 1 + rng.below(self.queues.log.len() as u64) as usize;
         let batch: Vec<LogEffect> = self.queues.log.drain(..count).collect();
-        let has = |kind: fn(&LogEffect) -> bool| batch.iter().any(kind);
-        let (snapshot, purge) = (
-            has(|effect| matches!(effect, LogEffect::RecordSnapshot(_))),
-            has(|effect| matches!(effect, LogEffect::Purge(..))),
-        );
+        let snapshot = batch.iter().any(|effect| matches!(effect, LogEffect::RecordSnapshot(_)));
         let before = self.disk.operations();
-        let reports = std::cell::Cell::new(0);
-        let logged = self.log.run(batch, &|| reports.set(reports.get() + 1));
+        let logged = self.log.run(batch, &|| {});
         if let Ok(logged) = &logged {
             // The log worker saves none of the member's own snapshot files, and syncs at most once.
             assert!(logged.saved.is_empty() && logged.syncs.len() <= 1, "{logged:?}");
-            let has_purged_log =
-                logged.purged.iter().any(|path| path.extension() == Some("wal".as_ref()));
-            let syncs = logged.syncs.len() + usize::from(has_purged_log);
-            assert!(reports.get() + 1 >= syncs, "no progress between two syncs: {logged:?}");
         }
         self.doing = match self.disk.operations() - before {
             _ if snapshot => Doing::Snapshot,
-            _ if purge => Doing::Purge,
             // A plain append takes two operations, a write and a sync. More means a segment cut.
             3.. => Doing::Cut,
             _ => Doing::Append,

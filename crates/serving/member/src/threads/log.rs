@@ -18,6 +18,9 @@ pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal>
         }
         let begun = clock.now();
         links.logging.begin(begun);
+        while worker.purge().is_behind() && queues.purged.take(None).is_some() {
+            links.inbox.push(Input::LogProgress);
+        }
         let logged = worker.run(effects, &|| links.inbox.push(Input::LogProgress))?;
         links.logging.end();
         *links.needed_segments.lock() = Some(worker.needed_segments());
@@ -28,8 +31,8 @@ pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal>
         for saved in logged.saved {
             observer.snapshot_saved(saved);
         }
-        if let Some(files) = logged.obsolete {
-            observer.obsolete_files(files);
+        if logged.has_chosen {
+            queues.purge.offer((), 1);
         }
         for index in logged.recorded {
             observer.snapshot_recorded(index);

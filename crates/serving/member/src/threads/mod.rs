@@ -1,4 +1,4 @@
-//! The pump and the four threads of a member, and those that help them to read the database.
+//! The pump and the five threads of a member, and those that help them to read the database.
 //!
 //! ```text
 //!  Links::inbox ─► pump ─┬─► Queues::log ────► log thread ─────┐
@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The pump is a task on the thread of the peer connections. The watch thread matches and encodes
-//! the events of the revisions that the apply thread made.
+//! the events of the revisions that the apply thread made. The purge thread removes the files that
+//! the log thread has chosen.
 //!
 //! *Invariants.* If a thread fails, its error is published and the other threads exit.
 //!
@@ -22,6 +23,7 @@ pub(super) mod pause;
 mod ports;
 mod prefetch;
 mod pump;
+mod purge;
 mod thread;
 
 use std::sync::Arc;
@@ -68,6 +70,10 @@ struct Queues {
     commit: Inbox<CommitEffect>,
     /// Signals that the watch hub has a backlog.
     watch: Inbox<()>,
+    /// Signals that files have been chosen for removal.
+    purge: Inbox<()>,
+    /// Signals to the log thread that a file has been removed.
+    purged: Inbox<()>,
 }
 
 impl Queues {
@@ -77,6 +83,8 @@ impl Queues {
         self.apply.close();
         self.commit.close();
         self.watch.close();
+        self.purge.close();
+        self.purged.close();
     }
 }
 
@@ -192,7 +200,9 @@ pub(super) fn spawn(
 
     let thread = |name| Thread::start(name, &config.dir);
     let start = |thread, run: Run| start(thread, run, context.clone());
+    let purge = Arc::clone(log.purge());
     let mut threads = vec![
+        start(thread("purge")?, Box::new(move |context| purge::run(&purge, context))),
         start(thread("log")?, Box::new(move |context| log::run(log, context))),
         start(apply_thread, Box::new(move |context| apply::run(apply, responder, context))),
         start(thread("watch")?, Box::new(move |context| watch(watched.hub(), context))),

@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -12,14 +13,18 @@ use node::requests::Rejected;
 use parking_lot::{Condvar, Mutex};
 use platform::clock::SystemClock;
 use storage::disk::{Disk, File, Lock, Open, SimDisk};
+use storage::wal;
+use tokio::time::timeout;
 
 use crate::member::{block_on, put, start_on};
 
-/// Blocks disk syncs while it is closed.
+/// Blocks its callers while it is closed.
 #[derive(Default)]
 struct Gate {
     is_closed: Mutex<bool>,
     changed: Condvar,
+    /// How often a caller had to wait.
+    waiting: AtomicUsize,
 }
 
 impl Gate {
@@ -31,26 +36,30 @@ impl Gate {
     fn pass(&self) {
         let mut is_closed = self.is_closed.lock();
         while *is_closed {
+            self.waiting.fetch_add(1, Ordering::Relaxed);
             self.changed.wait(&mut is_closed);
         }
     }
 }
 
-/// A disk whose syncs block while the gate is closed.
+/// A disk whose syncs block while `gate` is closed, and its removals and truncations while `freeing`
+/// is.
 struct Stalling {
     disk: SimDisk,
     gate: Arc<Gate>,
+    freeing: Arc<Gate>,
 }
 
 struct StallingFile {
     file: Arc<dyn File>,
     gate: Arc<Gate>,
+    freeing: Arc<Gate>,
 }
 
 impl Disk for Stalling {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
         let file = self.disk.open(path, how)?;
-        Ok(Arc::new(StallingFile { file, gate: Arc::clone(&self.gate) }))
+        Ok(Arc::new(StallingFile { file, gate: self.gate.clone(), freeing: self.freeing.clone() }))
     }
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.disk.create_dir_all(path)
@@ -65,6 +74,7 @@ impl Disk for Stalling {
         self.disk.rename(from, to)
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
+        self.freeing.pass();
         self.disk.remove(path)
     }
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -89,6 +99,7 @@ impl File for StallingFile {
         self.file.write_all_at(bytes, offset)
     }
     fn set_len(&self, len: u64) -> io::Result<()> {
+        self.freeing.pass();
         self.file.set_len(len)
     }
     fn allocate(&self, len: u64) -> io::Result<()> {
@@ -117,7 +128,7 @@ fn wait_until(mut condition: impl FnMut() -> bool) {
 #[test]
 fn a_stalled_write_is_reported_and_an_idle_disk_is_not() {
     let gate = Arc::new(Gate::default());
-    let disk = Stalling { disk: SimDisk::new(1), gate: Arc::clone(&gate) };
+    let disk = Stalling { disk: SimDisk::new(1), gate: Arc::clone(&gate), freeing: Arc::default() };
     let clock = Arc::new(SystemClock::start());
     let member = start_on(&(Arc::new(disk) as Arc<dyn Disk>), clock.clone()).expect("a start");
     block_on(member.propose(put("a", "1"))).expect("applied");
@@ -133,6 +144,42 @@ fn a_stalled_write_is_reported_and_an_idle_disk_is_not() {
     gate.set(false);
     waits.join().expect("no panic").expect("applied");
     wait_until(|| member.disk_busy(clock.now()).is_zero());
+    block_on(member.stop());
+}
+
+/// A clock that a test can advance.
+struct Hurried(SystemClock, Mutex<Duration>);
+
+impl Clock for Hurried {
+    fn now(&self) -> Moment {
+        self.0.now() + *self.1.lock()
+    }
+    fn unix_ms(&self) -> u64 {
+        self.0.unix_ms()
+    }
+}
+
+#[test]
+fn writes_go_on_while_no_file_can_be_removed() {
+    let (disk, freeing) = (SimDisk::new(1), Arc::new(Gate::default()));
+    let stalling = Stalling { disk: disk.clone(), gate: Arc::default(), freeing: freeing.clone() };
+    let clock = Arc::new(Hurried(SystemClock::start(), Mutex::default()));
+    let member = start_on(&(Arc::new(stalling) as Arc<dyn Disk>), clock.clone()).expect("a start");
+    block_on(member.published());
+    freeing.set(true);
+    let segments = || wal::sequences(&disk, Path::new("default.etcd/member/wal")).expect("a log");
+    let value = "v".repeat(3000);
+    // Each round fills about a segment, and is followed by the time for a purge.
+    while segments().len() < 15 {
+        for _ in 0..20 {
+            let write = async { timeout(PATIENCE, member.propose(put("a", value.as_str()))).await };
+            block_on(write).expect("the write does not wait for a removal").expect("applied");
+        }
+        *clock.1.lock() += Duration::from_secs(30);
+    }
+    wait_until(|| freeing.waiting.load(Ordering::Relaxed) > 0);
+    freeing.set(false);
+    wait_until(|| segments()[0] > 0);
     block_on(member.stop());
 }
 

@@ -78,7 +78,7 @@ impl Member {
             Some(Task::Apply | Task::Sweep) => self.check_store().and_then(|()| self.check_hub()),
             Some(Task::Watch) => self.check_hub(),
             Some(Task::Commit) => self.check_pager(disk, is_corrupt),
-            Some(Task::Log) | None => Ok(()),
+            Some(Task::Log | Task::Purge) | None => Ok(()),
         }
     }
 

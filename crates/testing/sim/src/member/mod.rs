@@ -67,6 +67,8 @@ pub enum Task {
     Sweep,
     /// Applied revisions are published to their watchers.
     Watch,
+    /// An old file is removed.
+    Purge,
 }
 
 /// A message for another member.
@@ -333,13 +335,15 @@ impl Member {
             && self.inbox.is_empty()
             && self.apply.next_sweep().is_none()
             && !self.has_work(Task::Watch)
+            && !self.has_work(Task::Purge)
     }
 
     /// Whether a task has something to do.
     pub fn has_work(&self, task: Task) -> bool {
         match task {
             Task::Pump => !self.inbox.is_empty(),
-            Task::Log => !self.outside.log.is_empty(),
+            Task::Log => !self.outside.log.is_empty() && !self.log.purge().is_behind(),
+            Task::Purge => self.log.purge().has_work(),
             Task::Apply => !self.outside.apply.is_empty(),
             Task::Commit => !self.outside.commit.is_empty(),
             Task::Sweep => self.apply.next_sweep().is_some(),
@@ -369,6 +373,7 @@ impl Member {
         match task {
             Task::Pump => self.pump(rng),
             Task::Log => self.run_log(rng),
+            Task::Purge => self.log.purge().remove_next(),
             Task::Apply => self.run_apply(),
             Task::Commit => self.run_commit(),
             Task::Watch => {
@@ -392,7 +397,7 @@ impl Member {
 
     fn run_log(&mut self, rng: &mut Rng) -> Result<(), Fatal> {
         let all = self.outside.log.len() as u64;
-        if all == 0 {
+        if !self.has_work(Task::Log) {
             return Ok(());
         }
         let count = if rng.one_in(4) { 1 + rng.below(all) } else { all };

@@ -312,7 +312,7 @@ impl Slot {
             member: None,
             absence: Absence::Down,
             life: 0,
-            planned: [false; 6],
+            planned: [false; 7],
             pump_at: None,
             paused_until: never,
             stalled_until: never,
@@ -337,7 +337,7 @@ impl Slot {
 
     fn begin_life(&mut self) {
         self.life += 1;
-        self.planned = [false; 6];
+        self.planned = [false; 7];
         (self.pump_at, self.is_leaving) = (None, false);
         let never = Moment::default();
         (self.paused_until, self.stalled_until) = (never, never);

@@ -137,7 +137,7 @@ struct Slot {
     /// The process generation. Events for an earlier generation are ignored.
     life: u32,
     /// Whether each task's next run is scheduled. The pump uses `pump_at` instead.
-    planned: [bool; 6],
+    planned: [bool; 7],
     pump_at: Option<Moment>,
     paused_until: Moment,
     stalled_until: Moment,
@@ -367,7 +367,7 @@ impl World {
             slot.planned[task as usize] = false;
         }
         let late = match task {
-            Task::Log | Task::Commit => slot.stalled_until.max(slot.paused_until),
+            Task::Log | Task::Commit | Task::Purge => slot.stalled_until.max(slot.paused_until),
             Task::Apply => slot.held_until.max(slot.paused_until),
             _ => slot.paused_until,
         };
@@ -595,6 +595,7 @@ impl Slot {
             (Task::Commit, pace.commit),
             (Task::Sweep, SWEEP_PAUSE),
             (Task::Watch, pace.apply),
+            (Task::Purge, pace.commit),
         ];
         let due: Vec<(Task, Moment)> = tasks
             .into_iter()

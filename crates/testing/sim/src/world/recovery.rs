@@ -56,7 +56,7 @@ impl World {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         // Work that waits for the end of a stall goes on now.
         if slot.stalled_until > now {
-            for task in [Task::Log, Task::Commit] {
+            for task in [Task::Log, Task::Commit, Task::Purge] {
                 slot.planned[task as usize] = false;
                 slot.plan_at(&mut self.agenda, task, now);
             }

@@ -293,7 +293,8 @@ fn a_real_directory_keeps_the_log_and_its_locks() {
     wal.release_to(LogIndex(15)).unwrap();
     let locked = Wal::open(disk.clone(), dir.wal(), &snapshot(15, 1), OPTIONS).map(|_| ());
     assert!(matches!(locked, Err(wal::Error::Locked { .. })), "{locked:?}");
-    let purged = wal::purge(&*disk, dir.wal(), 1).unwrap();
+    let purged = wal.obsolete(1).unwrap();
+    purged.iter().for_each(|path| disk.remove(path).unwrap());
     assert!(purged.len() >= 2, "{purged:?}");
     drop(wal);
     assert_eq!(wal::snapshots(&*disk, dir.wal()).unwrap(), [snapshot(15, 1)]);

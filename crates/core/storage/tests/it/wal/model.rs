@@ -85,7 +85,7 @@ fn run(u: &mut Unstructured<'_>) -> Result<()> {
     let newest = model.snapshots[model.snapshots.len() - 1].clone();
     let mut wal = check(&model, &disk, &newest);
     wal.release_to(LogIndex(newest.index())).unwrap();
-    wal::purge(&disk, dir(), 0).unwrap();
+    wal.obsolete(0).unwrap().iter().for_each(|path| disk.remove(path).unwrap());
     drop(wal);
     // Purging must keep the segments that the newest snapshot needs.
     drop(check(&model, &disk, &newest));
@@ -128,12 +128,11 @@ fn released_segments_are_purged_from_the_oldest() {
     }
     wal.save_snapshot(&snapshot(30, 1)).unwrap();
     wal.sync().unwrap();
-    assert_eq!(wal::purge(&disk, dir(), 2).unwrap().len(), 0, "all are locked");
+    assert_eq!(wal.obsolete(2).unwrap().len(), 0, "none is released");
     wal.release_to(LogIndex(30)).unwrap();
-    let count = disk.list(dir()).unwrap().len();
-    let removed = wal::purge(&disk, dir(), 2).unwrap();
+    let removed = wal.obsolete(2).unwrap();
     assert!(removed.len() >= 4 && removed.is_sorted(), "{removed:?}");
-    assert_eq!(disk.list(dir()).unwrap().len(), count - removed.len());
+    removed.iter().for_each(|path| disk.remove(path).unwrap());
     drop(wal);
     let opened = open(&disk, &snapshot(30, 1)).unwrap();
     assert_eq!(opened.entries.len(), 10);

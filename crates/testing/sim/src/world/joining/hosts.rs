@@ -46,7 +46,8 @@ const LOSE_ONE_IN: u64 = 20;
 /// With faults, every second start is followed by a crash within this many disk operations.
 const CRASH_OPERATIONS_MAX: u64 = 80;
 
-const TASKS: [Task; 5] = [Task::Log, Task::Apply, Task::Commit, Task::Sweep, Task::Watch];
+const TASKS: [Task; 6] =
+    [Task::Log, Task::Apply, Task::Commit, Task::Sweep, Task::Watch, Task::Purge];
 
 /// A running member, and what it knows of its history.
 pub(super) struct Process {
