@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        proof: [simulation, exhaustive, etcd-suites, procedures, auto-join, backup-sim, restore-sim, backlog-sim, mutants, stress, compat, crashes, power-loss, faults, upgrade, examples]
+        proof: [simulation, exhaustive, etcd-suites, procedures, auto-join, backup-sim, restore-sim, backlog-sim, mutants, stress, compat, crashes, power-loss, file-systems, faults, upgrade, examples]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -31,6 +31,6 @@ func Need(t testing.TB, programs ...string) {
 func NeedRoot(t testing.TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("cannot run: creating namespaces needs root")
+		t.Skip("cannot run: namespaces and mounts need root")
 	}
 }

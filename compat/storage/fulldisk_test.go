@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,13 +23,16 @@ import (
 func TestFullDiskLosesNoData(t *testing.T) {
 	harness.Parallel(t)
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
-		t.Run(kind.String(), func(t *testing.T) { fullDisk(t, kind) })
+		t.Run(kind.String(), func(t *testing.T) { fullDisk(t, kind, fixture.SmallDisk(t, 200)) })
 	}
+	t.Run(loopFileSystem(), func(t *testing.T) { fullDisk(t, harness.Ours, fixture.Volume(t, loopFileSystem(), 400)) })
 }
 
-func fullDisk(t *testing.T, kind harness.Kind) {
+// loopFileSystem is the file system of the small volumes.
+func loopFileSystem() string { return cmp.Or(harness.FileSystem(), "xfs") }
+
+func fullDisk(t *testing.T, kind harness.Kind, disk string) {
 	m := harness.Prepare(t, kind)
-	disk := fixture.SmallDisk(t, 200)
 	t.Cleanup(m.Kill)
 	m.Dir = filepath.Join(disk, "member.etcd")
 	harness.MustStart(t, m)

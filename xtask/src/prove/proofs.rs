@@ -123,6 +123,18 @@ macro_rules! compat {
     };
 }
 
+/// Runs the tests that depend most on the file system.
+macro_rules! on_file_system {
+    ($name:literal) => {
+        compat!(
+            "^(TestFullDiskLosesNoData|TestDatabaseOutgrowsTheFreeSpace|TestDiskSpaceIsReturned|\
+             TestKillUnderLoadLosesNoWrite|TestDefragNearQuotaFillsPages|\
+             TestUtlInterruptedRestoreIsDetected|TestRecoveryWithAConfigurationFile)$",
+            &[SCALE, ("COMPAT_FILE_SYSTEM", $name)]
+        )
+    };
+}
+
 /// Like `compat!`, but includes the long tests, and allows four hours.
 macro_rules! long {
     ($names:literal, $environment:expr) => {
@@ -243,6 +255,12 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             compat!("^TestKillUnderLoadLosesNoWrite$", &[SCALE, ("COMPAT_SEED", "SEED")]),
         ],
+    },
+    Proof {
+        name: "file-systems",
+        claim: "On loop images of XFS and btrfs, a member survives a full disk and kills, returns \
+                and defragments its space, and is restored. Needs root.",
+        commands: &[BUILD, on_file_system!("xfs"), on_file_system!("btrfs")],
     },
     Proof {
         name: "power-loss",

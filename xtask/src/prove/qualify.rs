@@ -28,6 +28,7 @@ const PARTS: &[(&str, u32)] = &[
     ("backlog-sim", 100),
     ("power-loss", 100),
     ("crashes", 100),
+    ("file-systems", 10),
     ("random-history", 100),
     ("cluster", 100),
     ("faults", 10),

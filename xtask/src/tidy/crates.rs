@@ -23,7 +23,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
     ("backup", &["base", "proto", "storage", "store", "node", "encryption"]),
     ("net", &["base", "platform"]),
     ("logging", &["base", "platform", "proto", "net"]),
-    ("bucket", &["base", "platform", "backup", "net"]),
+    ("bucket", &["base", "platform", "backup", "net", "logging"]),
     ("jwt", &["net"]),
     ("peer", &["base", "proto", "net"]),
     ("rpc", &["base", "proto", "net"]),

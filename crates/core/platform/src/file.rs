@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 /// Reads a file or a pipe. Fails with [`ErrorKind::FileTooLarge`] beyond `bytes_max`, so that a
@@ -39,6 +39,17 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&new, path)?;
     File::open(path.with_file_name("."))?.sync_all()
+}
+
+/// Describes the risk if other users may access a file that was created as private. Shares such as
+/// SMB give all files one mode. The text names `place`.
+pub fn exposure(path: &Path, place: &Path) -> Option<String> {
+    let mode = Some(path.metadata().ok()?.mode() & 0o777).filter(|mode| mode & 0o077 != 0)?;
+    Some(format!(
+        "{} holds secrets, but its volume gives it the mode {mode:04o}; restrict who can use that \
+         volume",
+        place.display()
+    ))
 }
 
 #[cfg(test)]

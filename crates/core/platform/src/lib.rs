@@ -1,5 +1,5 @@
-//! The real clock, small files, and the system calls that only Linux has, with fallbacks for other
-//! Unix systems.
+//! The real clock, small files, the closing of removed files, and the system calls that only Linux
+//! has, with fallbacks for other Unix systems.
 //!
 //! `linux` and [`portable`] define the same items, and the crate exports those of the target
 //! system. The fallbacks are compiled and tested on Linux too.
@@ -86,9 +86,13 @@ pub fn raise_descriptor_limit() -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, Rlimit { current, ..limit })?)
 }
 
-/// The space that this user can still use on the file system of `path`.
+/// The space that this user can still use on the file system of `path`. Fails with `Unsupported`
+/// for one that reports no size, such as ramfs and many FUSE mounts.
 pub fn free_bytes(path: &std::path::Path) -> io::Result<u64> {
     let space = rustix::fs::statvfs(path)?;
+    if space.f_blocks == 0 {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
     Ok(space.f_bavail.saturating_mul(space.f_frsize))
 }
 

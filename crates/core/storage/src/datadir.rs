@@ -5,7 +5,7 @@
 //!                       0.tmp, 1.tmp           the next segment
 //!                       *.broken               copies of torn segments
 //!                       stamps.{tmp,json}      the founders' directories: not etcd's
-//!            member/wal.tmp/                   a log being created
+//!            member/wal.tmp/                   a log that etcd was creating
 //!            member/snap/db                    the database
 //!                        %016x-%016x.snap      snapshots of raft: term, index
 //!                        %016x.snap.db         a database received: index

@@ -286,7 +286,6 @@ pub fn read_members(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Ve
 /// creates the database before the log.
 pub fn check_new(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Result<(), StartError> {
     wal::check_own(disk, dir.wal())?;
-    wal::check_own(disk, &wal::temporary_dir(dir.wal()))?;
     // After an interrupted restore, an empty cluster must not be served.
     let unfinished = dir.root().join(datadir::UNFINISHED);
     if disk.exists(&unfinished).map_err(directory(unfinished.clone(), "read"))? {

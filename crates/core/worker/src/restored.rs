@@ -85,7 +85,7 @@ fn snapshot_record(members: &[Member]) -> walpb::Snapshot {
     }
 }
 
-/// Creates the log in `dir`. `members` must be sorted by ID.
+/// Creates the log in `dir` atomically. `members` must be sorted by ID.
 pub fn write_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -96,10 +96,11 @@ pub fn write_log(
     let record = snapshot_record(members);
     let vote = members.first().map(|member| member.id.get());
     let state = HardState { term: record.term, vote, commit: record.index };
-    let mut wal = Wal::create(Arc::clone(disk), dir, identity.metadata(), options)?;
-    wal.append(&first_entries(members), Some(&state))?;
-    wal.save_snapshot(&record)?;
-    wal.close()
+    let fill = |wal: &mut Wal| {
+        wal.append(&first_entries(members), Some(&state))?;
+        wal.save_snapshot(&record)
+    };
+    Wal::create_with(Arc::clone(disk), dir, identity.metadata(), options, fill)?.close()
 }
 
 /// Writes the snapshot file from which the log starts. etcd 3.6 reads the members from it.

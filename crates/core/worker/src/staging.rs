@@ -19,9 +19,8 @@ use base::Revision;
 use node::start::{Content, Founders, Record, Settings, Staged};
 use storage::bolt::{self, Database, View};
 use storage::datadir::{self, DataDir};
-use storage::disk::{Disk, Open, with_suffix};
+use storage::disk::{Disk, Open};
 use storage::snap::Snapshots;
-use storage::wal;
 use store::{Member, RevKey, schema};
 
 use crate::bootstrap::{
@@ -90,11 +89,15 @@ impl Staging {
             join_record::reset(&*self.disk, &self.dir)?;
         }
         // An unusable place for the log must fail now, before the founders have agreed.
-        let log = self.clear_log()?;
-        for path in [log, self.marker(), self.dir.snap()] {
-            self.disk.create_dir_all(&path).map_err(directory(&path, "create"))?;
+        let log = self.dir.wal();
+        let is_log_new = !self.exists(log)?;
+        for path in [log, &self.marker(), &self.dir.snap()] {
+            self.disk.create_dir_all(path).map_err(directory(path, "create"))?;
         }
-        self.clear_log().map(drop)
+        if is_log_new {
+            self.disk.remove_dir_all(log).map_err(directory(log, "remove"))?;
+        }
+        Ok(())
     }
 
     /// Closes the database in [`Self::file`], and makes it durable. Returns the record for
@@ -153,26 +156,7 @@ impl Staging {
         let founders = members.iter().map(|member| member.id.get()).collect();
         let record = origin::Record { origin, founders, admitted: vec![], shown: vec![] };
         origin::write(&**disk, dir, &record)?;
-        let log = self.clear_log()?;
-        restored::write_log(disk, &log, identity, &members, self.files.wal)?;
-        // As at any first start, an empty directory or a link to one is replaced.
-        if disk.list(dir.wal()).is_ok_and(|names| names.is_empty()) {
-            disk.remove_dir_all(dir.wal()).map_err(directory(dir.wal(), "replace"))?;
-        }
-        // Erasing the nonce syncs the new name.
-        disk.rename(&log, dir.wal()).map_err(directory(dir.wal(), "replace"))
-    }
-
-    /// Removes an unfinished log, and returns its path.
-    fn clear_log(&self) -> Result<PathBuf, StartError> {
-        let log = with_suffix(self.dir.wal().components().as_path(), ".staged");
-        for path in [&log, self.dir.wal()] {
-            wal::check_own(&*self.disk, path)?;
-        }
-        if self.exists(&log)? {
-            self.disk.remove_dir_all(&log).map_err(directory(&log, "remove"))?;
-        }
-        Ok(log)
+        Ok(restored::write_log(disk, dir.wal(), identity, &members, self.files.wal)?)
     }
 
     fn members(

@@ -80,7 +80,7 @@ fn children(root: &str) -> io::Result<(bool, bool)> {
         match name.to_str() {
             Some("member") => is_member = true,
             Some("proxy") => is_proxy = true,
-            Some(worker::removal::NAME) => {}
+            Some(worker::removal::NAME | storage::disk::LOST_AND_FOUND) => {}
             _ => logging::warn("found invalid file under data directory")
                 .field("filename", &name.to_string_lossy())
                 .field("data-dir", root)

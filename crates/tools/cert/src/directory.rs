@@ -211,7 +211,11 @@ fn read_pem(path: &Path) -> io::Result<Pem> {
 pub(crate) fn write(path: &Path, text: &str) -> Outcome {
     let mode = if path.extension().is_some_and(|it| it == "key") { 0o600 } else { 0o644 };
     let written = platform::file::replace(path, text.as_bytes(), mode);
-    written.map_err(|error| failed("write", path, &error))
+    written.map_err(|error| failed("write", path, &error))?;
+    if mode == 0o600 {
+        cli::output::warn_unless_private(path);
+    }
+    Ok(())
 }
 
 pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Failure {

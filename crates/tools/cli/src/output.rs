@@ -72,6 +72,13 @@ pub fn report(line: impl std::fmt::Display) {
     let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
+/// Warns if other users may access a file with secrets that the command has written.
+pub fn warn_unless_private(path: &std::path::Path) {
+    if let Some(exposure) = platform::file::exposure(path, path) {
+        report(format!("Warning: {exposure}"));
+    }
+}
+
 /// Reads all of stdin. Returns `None` if stdin is empty or cannot be read.
 pub fn read_stdin() -> Option<Vec<u8>> {
     let mut bytes = Vec::new();

@@ -130,7 +130,14 @@ pub(super) fn copy_access(from: &Path, to: &Path) -> std::io::Result<()> {
         fchown(&file, Some(user), Some(group))?;
     }
     // Set the mode last, because changing the owner clears some mode bits.
-    file.set_permissions(wanted.permissions())
+    if wanted.mode() != found.mode()
+        && let Err(error) = file.set_permissions(wanted.permissions())
+    {
+        // The member owns the file, so it can use it with either mode.
+        let (to, mode) = (to.display(), found.mode() & 0o777);
+        cli::output::report(format!("Warning: {to} keeps the mode {mode:04o}: {error}"));
+    }
+    Ok(())
 }
 
 /// Reads a number from the `meta` bucket; 0 if the row is missing.

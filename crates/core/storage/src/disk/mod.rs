@@ -23,6 +23,9 @@ pub use image::{Blob, Image};
 pub use real::Real;
 pub use sim_disk::SimDisk;
 
+/// The only entry of a freshly formatted ext4 volume. A directory with it still counts as empty.
+pub const LOST_AND_FOUND: &str = "lost+found";
+
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Open {

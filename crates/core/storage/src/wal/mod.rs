@@ -55,7 +55,7 @@ pub use repair::Repair;
 pub(crate) use segment::{foreign_file, hex};
 pub use survey::{Salvaged, Survey, Surveyed, salvage, survey};
 
-use crate::disk::{Disk, File, Lock, Open, with_suffix};
+use crate::disk::{Disk, File, LOST_AND_FOUND, Lock, Open, cannot_sync, with_suffix};
 use error::Context;
 use record::{Encoder, Kind};
 use segment::{Name, Segment};
@@ -228,32 +228,33 @@ impl Wal {
         usize::try_from(bytes / self.options.segment_bytes).unwrap_or(usize::MAX)
     }
 
-    /// Creates a WAL in `dir` atomically, by building it in `<dir>.tmp` and renaming that.
+    /// Creates a WAL without entries in `dir`; see [`Self::create_with`].
     pub fn create(
         disk: Arc<dyn Disk>,
         dir: &Path,
         metadata: Bytes,
         options: Options,
     ) -> Result<Self, Error> {
-        if exists(&*disk, dir).context("list", dir)? {
-            return Err(Error::Exists { dir: dir.to_owned() });
-        }
-        check_own(&*disk, dir)?;
-        let temporary = temporary_dir(dir);
-        if disk.exists(&temporary).context("check for", &temporary)? {
-            check_own(&*disk, &temporary)?;
-            disk.remove_dir_all(&temporary).context("remove", &temporary)?;
-        }
-        disk.create_dir_all(&temporary).context("create", &temporary)?;
-        let name = Name { sequence: 0, first: LogIndex(0) };
-        let path = name.path(&temporary);
-        let file = disk.open(&path, Open::Create).context("create", &path)?;
-        segment::lock(&*file, &path)?;
+        Self::create_with(disk, dir, metadata, options, |_| Ok(()))
+    }
+
+    /// Creates a WAL in `dir` atomically, with the records that `fill` appends. The first segment
+    /// gets its name once it is complete. `dir` is never replaced, because it may be a mount point.
+    pub fn create_with(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        metadata: Bytes,
+        options: Options,
+        fill: impl FnOnce(&mut Self) -> Result<(), Error>,
+    ) -> Result<Self, Error> {
+        let (path, file) = claim_dir(&*disk, dir)?;
         file.allocate(options.segment_bytes).context("reserve space for", &path)?;
+        let name = Name { sequence: 0, first: LogIndex(0) };
         let mut wal = Self {
             disk,
             dir: dir.to_owned(),
-            options,
+            // A cut would publish the second segment before the first.
+            options: Options { segment_bytes: u64::MAX, ..options },
             metadata,
             state: raftpb::HardState::default(),
             last: LogIndex(0),
@@ -269,24 +270,14 @@ impl Wal {
         wal.encoder.bytes(Kind::Metadata, &wal.metadata);
         let nothing = walpb::Snapshot { index: Some(0), term: Some(0), conf_state: None };
         wal.encoder.message(Kind::Snapshot, &nothing);
-        wal.sync()?;
-        wal.sync_dir(&temporary)?;
-        wal.publish_dir(&temporary)?;
+        fill(&mut wal)?;
+        wal.options = options;
+        // What `claim_dir` has removed must not return beside the segment.
+        wal.sync_dir(dir)?;
+        wal.publish_tail()?;
+        wal.sync_parent()?;
         wal.prepare_spare();
         Ok(wal)
-    }
-
-    /// Renames the temporary directory of [`Self::create`] to its final name.
-    fn publish_dir(&mut self, temporary: &Path) -> Result<(), Error> {
-        let dir = self.dir.clone();
-        if self.disk.exists(&dir).context("check for", &dir)? {
-            self.disk.remove_dir_all(&dir).context("remove", &dir)?;
-        }
-        self.disk.rename(temporary, &dir).context("rename to", &dir)?;
-        if let Some(tail) = self.segments.back_mut() {
-            tail.path = tail.name.path(&dir);
-        }
-        dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
     /// Opens the WAL in `dir` for appends and returns the records after the snapshot `at`.
@@ -304,7 +295,15 @@ impl Wal {
     fn settle(&mut self) -> Result<(), Error> {
         self.sync()?;
         self.sync_dir(&self.dir)?;
-        self.dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
+        self.sync_parent()
+    }
+
+    fn sync_parent(&self) -> Result<(), Error> {
+        match self.dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent)) {
+            // This process cannot have created the directory in such a parent.
+            Err(Error::Io { source, .. }) if cannot_sync(&source) => Ok(()),
+            synced => synced,
+        }
     }
 
     /// Appends entries and then the hard state. They are durable after the next [`Self::sync`], or
@@ -481,18 +480,19 @@ impl Wal {
         if !is_empty(&self.state) {
             self.encoder.message(Kind::State, &self.state);
         }
-        let path = name.path(&self.dir);
-        self.segments.push_back(Segment {
-            name,
-            path: spare.path.clone(),
-            file: spare.file,
-            converted: None,
-        });
+        let Spare { path, file } = spare;
+        self.segments.push_back(Segment { name, path, file, converted: None });
         self.offset = 0;
+        self.publish_tail()
+    }
+
+    /// Gives a spare that has become the tail its name as a segment.
+    fn publish_tail(&mut self) -> Result<(), Error> {
         self.sync()?;
         // Rename only after the sync. A crash could otherwise leave a segment without a header,
         // which replay rejects.
-        self.disk.rename(&spare.path, &path).context("rename to", &path)?;
+        let path = self.tail().name.path(&self.dir);
+        self.disk.rename(&self.tail().path, &path).context("rename to", &path)?;
         if let Some(tail) = self.segments.back_mut() {
             tail.path = path;
         }
@@ -525,8 +525,30 @@ impl Wal {
     }
 }
 
-/// Rejects a directory that holds anything but the leftovers of an interrupted WAL creation.
-/// Creating a WAL would delete those files, as etcd deletes everything in `--wal-dir`.
+/// Creates `dir` or clears it of an earlier WAL's leftovers, and returns an empty, locked spare.
+fn claim_dir(disk: &dyn Disk, dir: &Path) -> Result<(PathBuf, Arc<dyn File>), Error> {
+    let check_unused = || match exists(disk, dir).context("list", dir)? {
+        true => Err(Error::Exists { dir: dir.to_owned() }),
+        false => check_own(disk, dir),
+    };
+    check_unused()?;
+    disk.create_dir_all(dir).context("create", dir)?;
+    let spare = spare_path(dir, 0);
+    let file = disk.open(&spare, Open::Create).context("create", &spare)?;
+    segment::lock(&*file, &spare)?;
+    // Another process may have created its WAL meanwhile.
+    check_unused()?;
+    file.set_len(0).context("truncate", &spare)?;
+    for path in disk.list(dir).context("list", dir)?.iter().map(|name| dir.join(name)) {
+        if path != spare && !path.ends_with(LOST_AND_FOUND) {
+            disk.remove(&path).context("remove", &path)?;
+        }
+    }
+    Ok((spare, file))
+}
+
+/// Rejects a directory that holds anything but the leftovers of an interrupted WAL creation. It is
+/// probably the wrong directory, and etcd would delete everything in it.
 pub fn check_own(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     match foreign_file(disk, dir).context("list", dir)? {
         Some(path) => Err(Error::Foreign { dir: dir.to_owned(), path }),
@@ -534,7 +556,7 @@ pub fn check_own(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     }
 }
 
-/// The directory in which a new WAL is built before it is renamed to `dir`.
+/// The directory in which etcd builds a new WAL, before it renames that to `dir`.
 pub fn temporary_dir(dir: &Path) -> PathBuf {
     with_suffix(dir, ".tmp")
 }

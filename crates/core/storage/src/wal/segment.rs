@@ -8,7 +8,7 @@ use base::LogIndex;
 
 use super::error::{Context, Error};
 use super::etcd2;
-use crate::disk::{Disk, File, Lock, Open};
+use crate::disk::{Disk, File, LOST_AND_FOUND, Lock, Open};
 
 /// The file names for spare segments. They alternate, so that a new spare never has the name of the
 /// previous spare.
@@ -77,7 +77,8 @@ pub(crate) fn foreign_file(disk: &dyn Disk, dir: &Path) -> io::Result<Option<Pat
     let is_stamps =
         |name: &Path| super::STAMPS.iter().any(|it| name.to_string_lossy().starts_with(it));
     let is_own = |name: &PathBuf| Name::parse(name).is_some() || is_spare(name) || is_stamps(name);
-    Ok(names.into_iter().find(|name| !is_own(name)).map(|name| dir.join(name)))
+    let is_foreign = |name: &PathBuf| !is_own(name) && name != LOST_AND_FOUND;
+    Ok(names.into_iter().find(is_foreign).map(|name| dir.join(name)))
 }
 
 /// Selects the consecutive segments that hold all entries after `index`.
@@ -191,7 +192,7 @@ mod tests {
         let segment = "0000000000000000-0000000000000000.wal";
         assert_eq!(foreign_file(&SimDisk::new(0), dir).unwrap(), None);
         assert_eq!(found(&[]), None);
-        assert_eq!(found(&["0.tmp", "1.tmp", segment]), None);
+        assert_eq!(found(&["0.tmp", "1.tmp", segment, "lost+found"]), None);
         let broken = format!("{segment}.broken");
         for other in ["2.tmp", "00.tmp", "thesis.tmp", &broken, "db"] {
             assert_eq!(found(&["0.tmp", other]), Some(dir.join(other)), "{other}");

@@ -155,11 +155,6 @@ fn no_member_is_made_beside_the_data_of_another() {
     disk.open(&precious, Open::Create).unwrap();
     assert!(matches!(make(&disk), StartError::Log(wal::Error::Foreign { .. })));
     disk.remove(&precious).unwrap();
-    let beside = wal::temporary_dir(directory().wal());
-    disk.create_dir_all(&beside).unwrap();
-    disk.open(&beside.join("precious"), Open::Create).unwrap();
-    assert!(matches!(make(&disk), StartError::Log(wal::Error::Foreign { .. })));
-    disk.remove(&beside.join("precious")).unwrap();
     let snap = Path::new("/m/member/snap/0000000000000002-0000000000000029.snap");
     disk.open(snap, Open::Create).unwrap();
     assert!(matches!(make(&disk), StartError::LogMissing { .. }));

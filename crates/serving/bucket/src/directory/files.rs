@@ -8,6 +8,7 @@ use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -69,6 +70,14 @@ impl Files {
         let parent = path.parent().unwrap_or(&self.root);
         let (temporary, file) = create_temporary(&self.root, parent).map_err(explain)?;
         owner::inherit(&temporary);
+        static CHECKED: Once = Once::new();
+        CHECKED.call_once(|| {
+            if let Some(exposure) = platform::file::exposure(&temporary, &self.root) {
+                logging::warn("backup: other users can read the files")
+                    .text("error", &exposure)
+                    .emit();
+            }
+        });
         Ok(Partial { file, temporary, path })
     }
 

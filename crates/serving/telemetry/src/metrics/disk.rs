@@ -108,8 +108,6 @@ impl InFlight {
 pub struct Measured {
     inner: Arc<dyn Disk>,
     wal: PathBuf,
-    /// The temporary directory in which a new WAL is created before it is renamed.
-    wal_new: PathBuf,
     snap: PathBuf,
     metrics: Arc<Metrics>,
 }
@@ -117,13 +115,12 @@ pub struct Measured {
 impl Measured {
     /// Wraps `inner` to measure the I/O on the files in the data directory `dir`.
     pub fn new(inner: Arc<dyn Disk>, dir: &DataDir, metrics: Arc<Metrics>) -> Self {
-        let wal = dir.wal().to_owned();
-        Self { inner, wal_new: storage::wal::temporary_dir(&wal), wal, snap: dir.snap(), metrics }
+        Self { inner, wal: dir.wal().to_owned(), snap: dir.snap(), metrics }
     }
 
     fn kind_of(&self, path: &Path) -> FileKind {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if [Some(&*self.wal), Some(&*self.wal_new)].contains(&path.parent()) {
+        if path.parent() == Some(&self.wal) {
             return FileKind::Log;
         }
         if path.parent() != Some(&self.snap) {
@@ -287,7 +284,6 @@ mod tests {
             ("/data/member/snap/0000000000000002-0000000000000009.snap", FileKind::Snapshot),
             ("/data/member/snap/tmp0000000000000009-1", FileKind::Received),
             ("/data/member/snap/0000000000000009.snap.db", FileKind::Received),
-            ("/data/member/wal.tmp/0000000000000000-0000000000000000.wal", FileKind::Log),
             ("/data/member/snap/db.tmp.new", FileKind::Database),
             ("/data/member/snap/db.tmp.7", FileKind::Other),
             ("/elsewhere/db", FileKind::Other),

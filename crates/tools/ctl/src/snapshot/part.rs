@@ -2,7 +2,8 @@
 //!
 //! *Invariants.* Only one process owns the file, from opening until it is renamed or removed. The
 //! lock is on the open file, and counts only while that file is still at the path. Only the file's
-//! owner may read it. A symbolic link at the path is not followed.
+//! owner may read it, or a warning says otherwise. A symbolic link at the path is not
+//! followed.
 //!
 //! *Absent.* Protection from programs that take no lock, such as etcdctl. However, a file that such
 //! a program puts at the path is never renamed or removed.
@@ -44,8 +45,8 @@ impl Part {
                 break;
             }
             if is_at(&file, &path) {
-                let private = file.set_permissions(Permissions::from_mode(MODE));
-                private.map_err(|error| failed("chmod", error))?;
+                // A reused file may have another mode. Some volumes refuse to change it.
+                let _reported_at_rename = file.set_permissions(Permissions::from_mode(MODE));
                 return Ok(Part { file, path });
             }
         }
@@ -60,7 +61,7 @@ impl Part {
         if !is_at(&self.file, &self.path) {
             return Err(io::Error::other("another program replaced the partial file"));
         }
-        std::fs::rename(&self.path, path)
+        std::fs::rename(&self.path, path).inspect(|()| cli::output::warn_unless_private(path))
     }
 }
 

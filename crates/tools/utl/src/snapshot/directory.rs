@@ -21,9 +21,9 @@ use backup::Parent;
 use backup::record::{self, Record};
 use base::go;
 use cli::failure::Outcome;
+use cli::output::warn_unless_private;
 use storage::datadir::{self, DataDir};
-use storage::disk::{Disk as _, Real, with_suffix};
-use storage::wal;
+use storage::disk::{Disk as _, LOST_AND_FOUND, Real, with_suffix};
 
 use crate::fail;
 use crate::files::{io_failure, parent};
@@ -75,11 +75,11 @@ pub(crate) fn check_free(flag: &str, dir: &DataDir) -> Outcome {
     let (root, wal) = (dir.root(), dir.wal());
     let quoted = |path: &Path| go::quote(path.as_os_str().as_encoded_bytes());
     if exists(root) {
-        let names = root.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let matters = |name: &PathBuf| name != LOST_AND_FOUND && name != worker::removal::NAME;
+        let names = Real.list(root).map(|names| Vec::from_iter(names.into_iter().filter(matters)));
         match names.as_deref() {
             Ok([]) => {}
-            Ok([one]) if one.file_name() == worker::removal::NAME => {}
-            Ok([one]) if one.file_name() == datadir::UNFINISHED => return Ok(()),
+            Ok([one]) if one == datadir::UNFINISHED => return Ok(()),
             _ => {
                 let root = quoted(root);
                 return Err(fail(format!("{flag} {root} not empty or could not be read")));
@@ -127,7 +127,7 @@ impl Directory {
             this.remove_unfinished();
         }
         let (wal, snap) = (this.wal(), this.snap());
-        let all = [this.member(), wal::temporary_dir(&wal), wal.clone()];
+        let all = [this.member(), wal.clone()];
         let left: Vec<&PathBuf> = all.iter().filter(|path| exists(path)).collect();
         if !left.is_empty() {
             return Err(fail(this.describe_remains(&left)));
@@ -178,8 +178,7 @@ impl Directory {
     /// Removes the temporary directories. `member.tmp` goes last, because it marks the others as
     /// remains.
     fn remove_unfinished(&self) {
-        let wal = self.wal();
-        for path in [wal::temporary_dir(&wal), wal, self.member()] {
+        for path in [self.wal(), self.member()] {
             let _ = fs::remove_dir_all(path);
         }
     }
@@ -222,6 +221,7 @@ impl Directory {
         }
         self.is_building = false;
         self.parents.clear();
+        warn_unless_private(&DataDir::new(&self.root).database());
         sync_parent(&name)
     }
 

@@ -113,6 +113,7 @@ impl SnapshotFile {
             }
             fs::rename(self.database(), &self.path)?;
         }
+        cli::output::warn_unless_private(&self.path);
         File::open(self.path.with_file_name("."))?.sync_all()
     }
 }

@@ -122,6 +122,7 @@ impl Export<'_> {
         part.as_file().sync_all().map_err(unwritable)?;
         part.persist(&path).map_err(|failed| unwritable(failed.error))?;
         directory.sync_all().map_err(unwritable)?;
+        cli::output::warn_unless_private(&path);
         Ok(leased)
     }
 }
