@@ -38,7 +38,7 @@ func TestCommandsWriteToOrdinaryVolumes(t *testing.T) {
 	source := harness.Launch(t, harness.Ours)
 	fixture.MustPut(t, fixture.Client(t, source), "saved", "value")
 	for name, mount := range map[string]func(*testing.T) string{
-		"freshly formatted": func(t *testing.T) string { return fixture.Volume(t, "ext4", 600) },
+		"freshly formatted": func(t *testing.T) string { return fixture.Volume(t, "ext4", 2000) },
 		"without a size":    fixture.VolumeWithoutSize,
 		"without chmod":     fixture.Share,
 	} {
