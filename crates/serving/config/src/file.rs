@@ -14,13 +14,13 @@
 use std::cmp::Reverse;
 
 use serde_json::Value;
-use serde_saphyr::DuplicateKeyPolicy;
+use serde_saphyr::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
 
 use super::backup::ENCRYPT_TO;
 use super::check::Invalid;
 use super::flags::{DROP_V2_DATA, FLAGS, find, parse_urls, set_cors, similar};
 use super::gates::set_feature_gates;
-use super::json::Json;
+use super::json;
 use super::keys::{self, Deferred, Flat, ValueError};
 use super::parse::{Notice, Refusal, check_log_level, review_v2_settings};
 use super::removed::{RemovedFlag, find_removed};
@@ -265,6 +265,7 @@ fn to_json(text: &str) -> Result<Value, String> {
     let options = serde_saphyr::options! {
         duplicate_keys: DuplicateKeyPolicy::LastWins,
         legacy_octal_numbers: true,
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         with_snippet: false,
     };
     let first = first_document(text);
@@ -281,7 +282,8 @@ fn to_json(text: &str) -> Result<Value, String> {
             line + 1
         ));
     }
-    serde_saphyr::from_str_with_options(first, options).map(|Json(value)| value).map_err(|error| {
+    let parsed = serde_saphyr::from_str_with_options(first, options);
+    parsed.map(|yaml| json::convert(yaml, first)).map_err(|error| {
         let text = error.to_string();
         let line = error.location().map_or(0, |location| location.line());
         let reason = text.lines().next().unwrap_or_default();
@@ -360,6 +362,24 @@ mod tests {
         assert_eq!(config("{\n\t\"name\": \"json\",\n\t\"max-wals\": 7}").max_wals, 7);
         let merged = "x: &a {cert-file: c}\nclient-transport-security:\n  <<: *a\n  key-file: k\n";
         assert_eq!(config(merged).client_tls.cert_file, "c");
+    }
+
+    #[test]
+    fn what_only_resembles_a_number_or_a_boolean_is_text() {
+        for name in ["12e4567", "-1E999", "0xFFFFFFFFFFFFFFFFFF", "tRue", "yEs", "oN"] {
+            for file in [
+                format!("# \u{e9}\r\nname: {name} # comment\r\n"),
+                format!("\u{feff}{{x: [{name}], name: {name}}}"),
+                format!("x: &a {name}\nname: *a"),
+                format!("x: &a {{name: {name}}}\n<<: *a"),
+            ] {
+                assert_eq!(config(&file).name, name, "{file}");
+            }
+        }
+        for no in ["n", "N", "No", "NO", "False", "FALSE", "Off", "!!bool false"] {
+            assert!(!config(&format!("pre-vote: {no}")).pre_vote, "{no}");
+        }
+        assert!(refusal("max-wals: 1e999").starts_with("1: invalid value \"1e999\" for max-wals"));
     }
 
     #[test]
