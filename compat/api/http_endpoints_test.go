@@ -91,7 +91,7 @@ func TestHTTPPathsMatchEtcd(t *testing.T) {
 			t.Errorf("%s: %s %q", name, one.Head(), one.Body)
 		}
 	}
-	threads := string(httpcall.Ask("GET", debug[harness.Ours].ClientURL()+"/debug/pprof/goroutine").Body)
+	threads := string(httpcall.Ask("GET", debug[harness.Ours].ClientURL()+"/debug/pprof/goroutine?debug=1").Body)
 	for _, name := range []string{": pump-0\n", ": log\n", ": apply\n", ": executor-0\n"} {
 		if !strings.Contains(threads, name) {
 			t.Errorf("no thread %q in\n%s", name, threads)
@@ -156,6 +156,10 @@ func TestPprofReadsProfiles(t *testing.T) {
 		}
 		first = httpcall.Ask("GET", fmt.Sprintf("%s/debug/pprof/profile?seconds=%d", m.ClientURL(), seconds))
 	}
+	threads := httpcall.Ask("GET", m.ClientURL()+"/debug/pprof/goroutine")
+	if top, missing := sees(threads.Body, file, "Type: goroutine", " apply\n"); len(missing) > 0 {
+		t.Errorf("%q are not in\n%.2000s", missing, top)
+	}
 	for name, shown := range map[string]string{"heap": "inuse_space", "allocs": "alloc_space"} {
 		heap := httpcall.Ask("GET", m.ClientURL()+"/debug/pprof/"+name)
 		if os.Getenv("COMPAT_DIST") == "" {
@@ -177,7 +181,7 @@ func TestPprofReadsProfiles(t *testing.T) {
 				t.Errorf("%s: %q is not in\n%s", name, want, top)
 			}
 		}
-		if strings.Contains(string(top), "_rjem_") {
+		if strings.Contains(string(top), "_rjem_") || strings.Contains(string(top), "do_rallocx") {
 			t.Errorf("%s: the profile contains the allocator's own functions\n%.2000s", name, top)
 		}
 	}

@@ -1,5 +1,6 @@
 //! Reads the resource usage of this process from `/proc`.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use platform::read_proc;
@@ -50,10 +51,16 @@ impl Process {
     }
 }
 
+/// The time of the boot, as it was first computed. Alerts take a new start time for a restart, so
+/// neither rounding nor a step of the clock may change it.
 fn boot_time() -> Option<f64> {
+    static BOOT: OnceLock<f64> = OnceLock::new();
+    if let Some(boot) = BOOT.get() {
+        return Some(*boot);
+    }
     let uptime = read_proc("uptime").ok()?;
     let uptime: f64 = uptime.split_whitespace().next()?.parse().ok()?;
-    Some(platform::clock::since_epoch().as_secs_f64() - uptime)
+    Some(*BOOT.get_or_init(|| platform::clock::since_epoch().as_secs_f64() - uptime))
 }
 
 /// Returns the bytes received and sent in the network namespace, including the traffic of other
@@ -67,4 +74,18 @@ fn network() -> Option<(u64, u64)> {
         pairs.find(|(name, _)| *name == wanted)?.1.parse().ok()
     };
     Some((find("InOctets")?, find("OutOctets")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_time_is_constant() {
+        let started = Process::now().started;
+        assert!(started > 1e9, "{started}");
+        for _ in 0..10 {
+            assert_eq!(Process::now().started.to_bits(), started.to_bits());
+        }
+    }
 }

@@ -33,16 +33,17 @@ const SAMPLE_BYTES: f64 = 524_288.0;
 /// The maximum size of a jemalloc dump that is read, enough for about half a million stacks.
 const DUMP_BYTES_MAX: u64 = 256 << 20;
 
-/// The symbol prefix of jemalloc's own C functions.
-const ALLOCATOR: &str = "_rjem_";
+/// The name prefixes of the functions through which jemalloc is entered. A tail call removes their
+/// frames, so the list also has `do_rallocx`, to which `realloc` jumps.
+const ALLOCATOR: [&str; 4] =
+    ["_rjem_", "do_rallocx", "<tikv_jemallocator::", "tikv_jemallocator::"];
 
 /// The maximum number of frames that jemalloc's own functions occupy at the top of a stack.
 const ALLOCATOR_FRAMES_MAX: usize = 16;
 
 /// The name prefixes of Rust functions that only forward an allocation. Reported stacks start at
 /// their caller.
-const FORWARDING: [&str; 6] =
-    ["<alloc::", "<tikv_jemallocator::", "__rust_", "__rustc", "alloc::", "tikv_jemallocator::"];
+const FORWARDING: [&str; 4] = ["<alloc::", "__rust_", "__rustc", "alloc::"];
 
 /// The types and units of the values in each sample.
 const KINDS: [Kind; 4] = [
@@ -67,7 +68,7 @@ pub fn begin() {
 /// `heap` or `allocs`, and selects the sample type that pprof shows by default.
 pub(super) async fn profile(name: &'static str, query: &Query) -> Result<Response<Body>, Error> {
     allocator::check_support()?;
-    let is_text = query.first("debug").is_some_and(|level| level != "0");
+    let is_text = super::is_text(query);
     let permit = try_start()?;
     blocking(move || {
         // The blocking task holds the permit, because it keeps running if the client disconnects.
@@ -213,15 +214,18 @@ fn encode(name: &str, traces: &[Trace]) -> Vec<u8> {
 }
 
 /// Removes the allocator's frames, so that the stack starts at the code that requested the memory.
-fn from_caller(stack: Vec<Vec<Symbol>>) -> Vec<Vec<Symbol>> {
-    let is_allocator =
-        |frame: &Vec<Symbol>| frame.iter().any(|one| one.system_name.starts_with(ALLOCATOR));
-    let inner = stack.iter().take(ALLOCATOR_FRAMES_MAX).rposition(is_allocator);
-    let mut callers: Vec<_> = stack
-        .into_iter()
-        .skip(inner.map_or(0, |last| last + 1))
-        .skip_while(|frame| frame.iter().all(is_forwarding))
-        .collect();
+fn from_caller(mut stack: Vec<Vec<Symbol>>) -> Vec<Vec<Symbol>> {
+    let is_allocator = |symbol: &Symbol| is_among(symbol, &ALLOCATOR);
+    let mut top = stack.iter().take(ALLOCATOR_FRAMES_MAX);
+    if let Some(last) = top.rposition(|frame| frame.iter().any(is_allocator)) {
+        // The allocator's entry may be inlined into its caller, so only a part of that frame goes.
+        stack.drain(..last);
+        let entry = stack[0].iter().rposition(is_allocator).unwrap_or_default();
+        stack[0].drain(..=entry);
+    }
+    let is_forwarding = |symbol: &Symbol| is_among(symbol, &FORWARDING);
+    let mut callers: Vec<_> =
+        stack.into_iter().skip_while(|frame| frame.iter().all(is_forwarding)).collect();
     if let Some(first) = callers.first_mut() {
         let inlined = first.iter().take_while(|symbol| is_forwarding(symbol)).count();
         first.drain(..inlined);
@@ -229,8 +233,8 @@ fn from_caller(stack: Vec<Vec<Symbol>>) -> Vec<Vec<Symbol>> {
     callers
 }
 
-fn is_forwarding(symbol: &Symbol) -> bool {
-    FORWARDING.iter().any(|prefix| symbol.name.starts_with(prefix))
+fn is_among(symbol: &Symbol, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| symbol.name.starts_with(prefix))
 }
 
 /// Resolves a return address to its functions. It looks up the preceding byte, which is part of the
@@ -319,7 +323,7 @@ mod tests {
             names.iter().map(symbol).collect()
         };
         let stack = vec![
-            frame(&["prof_backtrace", "prestimate_totaloc_prep"]),
+            frame(&["prof_backtrace", "prof_alloc_prep"]),
             frame(&["imalloc", "_rjem_malloc"]),
             frame(&["__rust_alloc"]),
             frame(&["alloc::raw_vec::grow"]),
@@ -331,6 +335,20 @@ mod tests {
         let expected =
             [frame(&["store::index::put"]), frame(&["alloc::boxed::call"]), frame(&["main"])];
         assert_eq!(begun, expected);
+        let realloc = "<tikv_jemallocator::Jemalloc as core::alloc::global::GlobalAlloc>::realloc";
+        let inner =
+            [frame(&["_rjem_je_prof_tctx_create"]), frame(&["prof_alloc_prep", "do_rallocx"])];
+        for outer in [
+            vec![frame(&[realloc, "__rustc::__rust_realloc", "alloc::alloc::realloc", "grow"])],
+            vec![
+                frame(&["ralloc"]),
+                frame(&[realloc, "__rustc::__rust_realloc"]),
+                frame(&["grow"]),
+            ],
+            vec![frame(&["alloc::raw_vec::finish_grow"]), frame(&["grow"])],
+        ] {
+            assert_eq!(from_caller([&inner[..], &outer].concat()), [frame(&["grow"])]);
+        }
         assert_eq!(from_caller(vec![frame(&["alloc::only"])]), Vec::<Vec<Symbol>>::new());
     }
 

@@ -5,7 +5,8 @@
 //!  profile     a CPU profile for `go tool pprof`
 //!  flamegraph  a CPU profile as an SVG flame graph
 //!  heap        memory in use (`allocs`: all memory allocated), for `go tool pprof`
-//!  threads     the state and CPU time of every thread (aliases: `goroutine`, `threadcreate`)
+//!  threads     the state and CPU time of every thread, as text
+//!  goroutine   the threads by name, for `go tool pprof` (alias: `threadcreate`)
 //! ```
 //!
 //! *Invariants.* At most one heap profile and one CPU profile are taken at a time. A CPU profile
@@ -105,6 +106,24 @@ async fn blocking<T: Send + 'static>(
     grpc::blocking(work).await.map_err(|_| Error::Stopping)?
 }
 
+/// Whether `?debug=N` asks for text instead of the format of `go tool pprof`.
+fn is_text(query: &Query) -> bool {
+    query.first("debug").is_some_and(|level| level != "0")
+}
+
+async fn thread_profile(name: &'static str, is_text: bool) -> Response<Body> {
+    // This may read thousands of files in `/proc`, so keep it off the threads that serve
+    // connections.
+    let read = blocking(move || {
+        Ok(if is_text {
+            response::text(StatusCode::OK, threads::listing())
+        } else {
+            attachment(OCTETS, name, threads::profile(name))
+        })
+    });
+    read.await.unwrap_or_else(|error| error.respond("failed to list the threads"))
+}
+
 /// Returns whether `path` is a profiling endpoint.
 pub fn is_profile(path: &str) -> bool {
     path.starts_with(ROOT) || path == ROOT.trim_end_matches('/')
@@ -126,14 +145,9 @@ pub async fn serve(uri: &Uri) -> Response<Body> {
         "heap" => heap::profile("heap", &query).await.unwrap_or_else(heap_failed),
         "allocs" => heap::profile("allocs", &query).await.unwrap_or_else(heap_failed),
         "symbol" => response::text(StatusCode::OK, "num_symbols: 0\n".to_owned()),
-        "threads" | "goroutine" | "threadcreate" => {
-            // This may read thousands of files in `/proc`, so keep it off the threads that serve
-            // connections.
-            match grpc::blocking(threads::listing).await {
-                Ok(listing) => response::text(StatusCode::OK, listing),
-                Err(_) => failure(StatusCode::SERVICE_UNAVAILABLE, &Error::Stopping.to_string()),
-            }
-        }
+        "threads" => thread_profile("threads", true).await,
+        "goroutine" => thread_profile("goroutine", is_text(&query)).await,
+        "threadcreate" => thread_profile("threadcreate", is_text(&query)).await,
         "block" | "mutex" | "trace" => {
             let text =
                 format!("{name}: this profile needs the Go runtime, which Quorate does not use");

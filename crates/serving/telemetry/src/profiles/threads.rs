@@ -1,8 +1,11 @@
 //! Lists the threads of the process, from `/proc`.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 
 use rustix::param::clock_ticks_per_second;
+
+use super::profile::{Builder, Symbol};
 
 /// The maximum number of threads that are listed.
 const THREADS_MAX: usize = 4_096;
@@ -34,13 +37,10 @@ fn read(stat: &str) -> Option<Thread> {
     })
 }
 
-/// Returns the number of threads, followed by one line for each thread.
-pub(super) fn listing() -> String {
-    let Ok(ids) = platform::thread_ids() else {
-        return "threads: cannot read /proc/self/task\n".to_owned();
-    };
-    let mut threads: BTreeMap<u64, (Thread, String)> = BTreeMap::new();
-    for number in ids.into_iter().take(THREADS_MAX) {
+/// Returns the threads by their IDs, each with the kernel function in which it waits.
+fn all() -> BTreeMap<u64, (Thread, String)> {
+    let mut threads = BTreeMap::new();
+    for number in platform::thread_ids().unwrap_or_default().into_iter().take(THREADS_MAX) {
         let read_file = |file: &str| {
             platform::read_proc(&format!("self/task/{number}/{file}")).unwrap_or_default()
         };
@@ -50,6 +50,23 @@ pub(super) fn listing() -> String {
             threads.insert(number, (thread, read_file("wchan")));
         }
     }
+    threads
+}
+
+/// Returns a profile for `go tool pprof` that counts the threads by name.
+pub(super) fn profile(kind: &'static str) -> Vec<u8> {
+    let kind = (kind, "count");
+    let mut builder = Builder::new(SystemTime::now(), Duration::ZERO, &[kind]).period(kind, 1);
+    for (Thread { name, .. }, _) in all().into_values() {
+        let symbol = Symbol { system_name: name.clone(), name, file: String::new(), line: 0 };
+        builder.add(&[vec![symbol]], vec![1], None);
+    }
+    builder.finish()
+}
+
+/// Returns the number of threads, followed by one line for each thread.
+pub(super) fn listing() -> String {
+    let threads = all();
     let mut text = format!("threads: total {}\n", threads.len());
     let ticks = clock_ticks_per_second().max(1) as f64;
     for (number, (thread, waits)) in threads {
