@@ -206,7 +206,7 @@ impl Client {
         let is_expected = is_metadata && head.status == StatusCode::FORBIDDEN;
         // S3 reports some failures of a POST after it has sent the status 200.
         if !head.status.is_success() && !is_expected || head.status == 200 && xml::is_error(&text) {
-            return Err(refusal::of_response(&head, &text));
+            return Err(refusal::of_response(request, &head, &text));
         }
         let body = if is_listing { xml::clean_listing(&text)?.into_bytes() } else { body };
         Ok(HttpResponse::from_parts(head, body.into()))

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use backup::Cause;
 use base::go::error_text;
+use http::Method;
 use http::response::Parts;
 use net::tls::HandshakeError;
 use net::{ProxyError, Url};
+use object_store::client::HttpRequest;
 
 use super::xml::element;
 use crate::failure::{Failure, root_text, shorten};
@@ -44,8 +46,10 @@ const DENIED: Refusal = (
 );
 const CHECKSUM: Refusal = (
     "the store objects to the checksum or its absence",
-    "add checksum=sha256 or checksum=none to the URL",
+    "add checksum=none to the URL, as Cloudflare R2 needs, or checksum=sha256 for an object lock",
 );
+const ALLOW_SSE_C: &str = "AWS blocks SSE-C in new buckets, so set BlockedEncryptionTypes to NONE \
+                           in the bucket's default encryption, or use SSE-KMS";
 const KMS: Refusal = (
     "the KMS key cannot be used",
     "check that it is enabled, and allow kms:GenerateDataKey and kms:Decrypt on it",
@@ -133,8 +137,30 @@ pub(super) fn not_a_store() -> Failure {
         .advise("check the endpoint")
 }
 
-/// Explains a response with an error status or an error document.
-pub(super) fn of_response(head: &Parts, body: &str) -> Failure {
+pub(super) fn cut_listing() -> Failure {
+    Failure::refused("the store cut the listing, and sent no token to continue it").advise(
+        "use a store that supports ListObjectsV2; to read this backup, copy it into a directory, \
+         and give that as file:///DIRECTORY",
+    )
+}
+
+/// Explains a response with an error status or an error document. Some stores do not say which
+/// header of an upload they object to, so the remedy also follows from the request.
+pub(super) fn of_response(request: &HttpRequest, head: &Parts, body: &str) -> Failure {
+    let failure = of_document(head, body);
+    let is_upload = [Method::PUT, Method::POST].contains(request.method());
+    let sent =
+        |start| is_upload && request.headers().keys().any(|it| it.as_str().starts_with(start));
+    match head.status.as_u16() {
+        501 if sent("x-amz-checksum-") => failure.advise(CHECKSUM.1),
+        403 if failure.remedy == DENIED.1 && sent("x-amz-server-side-encryption-customer-") => {
+            failure.advise(format!("{ALLOW_SSE_C}; otherwise {}", DENIED.1))
+        }
+        _ => failure,
+    }
+}
+
+fn of_document(head: &Parts, body: &str) -> Failure {
     let header = |name| head.headers.get(name)?.to_str().ok().map(str::to_owned);
     let code = element(body, "Code").or_else(|| header("x-ms-error-code")).unwrap_or_default();
     let status = head.status.as_u16();

@@ -19,11 +19,15 @@ pub(super) fn is_error(xml: &str) -> bool {
 /// Removes the objects whose names a backup never has, such as `a//b` or the marker `folder/`. The
 /// library fails an entire listing for some of them.
 ///
-/// Also refuses a page that is not a listing, which the library would take for an empty one.
+/// Also refuses a page that is not a listing, which the library would take for an empty one, and a
+/// page that is cut without a token, which it would take for the last one.
 pub(super) fn clean_listing(xml: &str) -> Result<String, Failure> {
     let (open, close, key) = if xml.contains("<EnumerationResults") {
         ("<Blob>", "</Blob>", "Name")
     } else if xml.contains("<ListBucket") {
+        if is_cut(xml) {
+            return Err(refusal::cut_listing());
+        }
         ("<Contents>", "</Contents>", "Key")
     } else {
         return Err(refusal::not_a_store());
@@ -39,6 +43,17 @@ pub(super) fn clean_listing(xml: &str) -> Result<String, Failure> {
         }
     }
     Ok(cleaned)
+}
+
+/// Whether a page of S3 or Google Cloud Storage announces more names, but has no token with which
+/// to ask for them. Azure announces more names only by its token.
+fn is_cut(xml: &str) -> bool {
+    let has = |name| element(xml, name).is_some_and(|text| !text.trim().is_empty());
+    let has_more = match element(xml, "IsTruncated") {
+        Some(flag) => ["true", "1"].contains(&flag.trim().to_ascii_lowercase().as_str()),
+        None => has("NextMarker"),
+    };
+    has_more && !has("NextContinuationToken")
 }
 
 fn unescape(text: &str) -> String {

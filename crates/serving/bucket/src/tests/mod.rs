@@ -1,5 +1,6 @@
 //! Tests locations, directories, and object stores against a mock on the loopback interface.
 
+mod credentials;
 mod directory;
 mod errors;
 mod fuzz;

@@ -2,7 +2,7 @@
 
 use backup::{Bucket, Cause};
 
-use super::mock::{Fault, Mock, S3_KEYS, SECRET, open, patient};
+use super::mock::{Fault, Mock, S3_KEYS, SECRET, error, open, patient};
 use super::{assert_fails, pattern, read};
 
 #[test]
@@ -57,6 +57,21 @@ fn a_customer_key_is_sent_and_signed_with_every_request_of_an_upload() {
         assert_eq!(request.headers[&format!("{name}-md5")], "cLyPS3KoaSFGi/joRB3OUQ==");
         assert!(request.headers["authorization"].contains(name));
     }
+}
+
+#[test]
+fn a_refused_part_or_customer_key_has_its_remedy() {
+    let (mock, key) = (Mock::start(), "A".repeat(43) + "=");
+    let upload = |bucket: &dyn Bucket| bucket.put_stream("x", 0, &mut &pattern(8 << 20)[..]);
+    mock.script([Fault::None, error(501, "NotImplemented", "")]);
+    assert_fails(upload(&mock.s3(patient())), Cause::Refused, "checksum=none");
+    let encryption =
+        [("AWS_SERVER_SIDE_ENCRYPTION", "sse-c"), ("AWS_SSE_CUSTOMER_KEY_BASE64", &key)];
+    let bucket = open(&mock.url("s3"), patient(), &[S3_KEYS, encryption].concat()).unwrap();
+    mock.script(vec![error(403, "AccessDenied", "Access Denied"); 3]);
+    assert_fails(upload(&bucket), Cause::Refused, "BlockedEncryptionTypes");
+    assert_fails(bucket.put("x", "1".into()), Cause::Refused, "BlockedEncryptionTypes");
+    assert_fails(bucket.get("x"), Cause::Refused, "Denied); allow these credentials");
 }
 
 #[test]

@@ -62,6 +62,58 @@ fn odd_names_do_not_fail_a_listing() {
 }
 
 #[test]
+fn a_cut_listing_is_continued_or_fails() {
+    let page = |body: String| Fault::Respond(200, "", body);
+    let [s3, google, (mock, azure, _)] = each_service();
+    for (mock, bucket, _) in [s3, google] {
+        let of = |fields| page(format!("<ListBucketResult>{fields}</ListBucketResult>"));
+        for fields in [
+            "<IsTruncated>true</IsTruncated>",
+            "<IsTruncated>True</IsTruncated><NextContinuationToken> </NextContinuationToken>",
+            "<IsTruncated>true</IsTruncated><NextContinuationToken/><NextMarker>p/a</NextMarker>",
+            "<NextMarker>p/a</NextMarker>",
+        ] {
+            mock.script(vec![of(fields); 3]);
+            assert_fails(bucket.list(""), Cause::Refused, "cut the listing");
+            assert_fails(bucket.list_after("a", "a/1"), Cause::Refused, "cut the listing");
+            assert_fails(bucket.folders(), Cause::Refused, "cut the listing");
+        }
+        mock.script([page("<ListBucketResult><Name>b</Name>".to_owned())]);
+        assert_fails(bucket.list(""), Cause::Refused, "not valid");
+        mock.state().objects.insert("p/x".to_owned(), Vec::new());
+        let token =
+            "<IsTruncated>true</IsTruncated><NextContinuationToken>0</NextContinuationToken>";
+        mock.script([of(token)]);
+        assert_eq!(names(&bucket, ""), ["x"]);
+        mock.script([of("<IsTruncated>false</IsTruncated><NextMarker>p/a</NextMarker>")]);
+        assert_eq!(bucket.list(""), Ok(Vec::new()));
+    }
+    mock.state().objects.insert("p/x".to_owned(), Vec::new());
+    let start = "<EnumerationResults><Blobs/>";
+    mock.script([page(format!("{start}<NextMarker>m</NextMarker></EnumerationResults>"))]);
+    assert_eq!(names(&azure, ""), ["x"]);
+    assert_eq!(mock.state().requests[1].query["marker"], "m");
+    mock.script([page(start.to_owned())]);
+    assert_fails(azure.list(""), Cause::Refused, "not valid");
+}
+
+#[test]
+fn a_large_part_is_stored_before_the_next_is_read() {
+    struct End<'a>(&'a Mock);
+    impl Read for End<'_> {
+        fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
+            assert_eq!(self.0.state().parts.len(), 1);
+            Ok(0)
+        }
+    }
+    let mock = Mock::start();
+    let content = pattern(64 << 20);
+    mock.s3(patient()).put_stream("x", 60 << 30, &mut content.chain(End(&mock))).unwrap();
+    assert_eq!(mock.state().requests[1].len, 63 << 20);
+    assert!(mock.state().objects["p/x"] == content);
+}
+
+#[test]
 fn a_bucket_is_used_and_dropped_inside_a_runtime_and_by_several_threads() {
     let mock = Mock::start();
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {

@@ -33,7 +33,7 @@ impl Setup<'_> {
         let builder = builder.with_bucket_name(bucket).with_retry(no_retries());
 
         let inline = builder.get_config_value(&GoogleConfigKey::ServiceAccountKey);
-        check_type(inline.as_deref().unwrap_or_default().as_bytes(), self.remedy)?;
+        check_type(inline.as_deref().unwrap_or_default().as_bytes(), &self.remedy)?;
         let needs_file = inline.is_none() && self.variable("GOOGLE_BEARER_TOKEN")?.is_none();
         let home = self.variable("HOME").unwrap_or_default();
         let path = (builder.get_config_value(&GoogleConfigKey::ServiceAccount))
@@ -42,7 +42,7 @@ impl Setup<'_> {
         let source = Reloaded {
             builder: builder.clone().with_http_connector(self.credentials_client.clone()),
             path: path.filter(|_| needs_file),
-            remedy: self.remedy,
+            remedy: Arc::clone(&self.remedy),
             last: Mutex::default(),
         };
         source.current()?;
@@ -70,7 +70,7 @@ fn check_type(json: &[u8], remedy: &str) -> Result<(), Failure> {
 struct Reloaded {
     builder: GoogleCloudStorageBuilder,
     path: Option<String>,
-    remedy: &'static str,
+    remedy: Arc<str>,
     /// The hash of the file, and the source that was built from it.
     last: Mutex<Option<(u64, Provider<GcpCredential>)>>,
 }
@@ -89,8 +89,8 @@ impl Reloaded {
         {
             return Ok(Arc::clone(source));
         }
-        check_type(&content.unwrap_or_default(), self.remedy)?;
-        let store = self.builder.clone().build().map_err(|error| invalid(&error, self.remedy))?;
+        check_type(&content.unwrap_or_default(), &self.remedy)?;
+        let store = self.builder.clone().build().map_err(|error| invalid(&error, &self.remedy))?;
         *last = Some((hasher.finish(), Arc::clone(store.credentials())));
         Ok(Arc::clone(store.credentials()))
     }

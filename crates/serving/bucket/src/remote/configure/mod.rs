@@ -1,8 +1,8 @@
 //! Builds the clients of `object_store` from a location and the environment.
 //!
 //! The variables are those of the library's `from_env`, and those of each provider's own tools.
-//! They are cleaned and checked first, because the library panics on a value that does not fit in a
-//! header or a URL.
+//! They are cleaned and checked first, because the library does not say which value is wrong, and
+//! panics on some that do not fit in a header or a URL.
 //!
 //! Each client is built twice. The first build only chooses the source of credentials, which gets
 //! an HTTP client and error messages of its own.
@@ -18,6 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::Cause;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
 use net::tls;
 use object_store::{CredentialProvider, ObjectStore, RetryConfig};
@@ -29,6 +31,24 @@ use crate::location::{Service, endpoint, is_name};
 
 /// A shorter value is not hidden in messages, because it would match ordinary words.
 const SECRET_CHARACTERS_MIN: usize = 12;
+
+/// Words in the names of the variables that give or select credentials.
+const CREDENTIAL_WORDS: [&str; 9] =
+    ["KEY", "TOKEN", "SECRET", "CREDENTIAL", "SERVICE_ACCOUNT", "_ID", "ROLE", "STRING", "HEADER"];
+
+/// The endings of the variables whose values are identifiers, tokens or parts of URLs.
+const WORD_ENDINGS: [&str; 10] = [
+    "_KEY",
+    "_KEY_ID",
+    "_TOKEN",
+    "_BASE64",
+    "CLIENT_ID",
+    "TENANT_ID",
+    "_ARN",
+    "_URI",
+    "_HOST",
+    "_SESSION_NAME",
+];
 
 /// How long obtaining credentials may take, with all retries.
 const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(90);
@@ -49,8 +69,8 @@ struct Setup<'a> {
     variables: &'a [(OsString, OsString)],
     store_client: Client,
     credentials_client: Client,
-    /// How to provide credentials.
-    remedy: &'static str,
+    /// How to provide or correct credentials.
+    remedy: Arc<str>,
 }
 
 pub(super) fn stores(
@@ -68,24 +88,41 @@ pub(super) fn stores(
         variables,
         store_client: Client::new(Role::Store, policy, Arc::clone(&tls)),
         credentials_client: Client::new(Role::Credentials, policy, tls),
-        remedy: match service {
-            Service::S3 => {
-                "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or attach an IAM role \
-                 (AWS_PROFILE and profile files are not supported)"
-            }
-            Service::Google => {
-                "set GOOGLE_APPLICATION_CREDENTIALS to the key file of a service account, or \
-                 attach one"
-            }
-            Service::Azure => {
-                "set AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN, or attach an identity"
-            }
-        },
+        remedy: remedy(service, variables).into(),
     };
     match service {
         Service::S3 => setup.s3(),
         Service::Google => setup.google(),
         Service::Azure => setup.azure(),
+    }
+}
+
+/// Says how to provide credentials, after naming the variables that already give some.
+fn remedy(service: Service, variables: &[(OsString, OsString)]) -> String {
+    let (prefixes, usual): (&[&str], _) = match service {
+        Service::S3 => (
+            &["AWS_"],
+            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or attach an IAM role (AWS_PROFILE \
+             and profile files are not supported)",
+        ),
+        Service::Google => (
+            &["GOOGLE_", "SERVICE_ACCOUNT"],
+            "set GOOGLE_APPLICATION_CREDENTIALS to the key file of a service account, or attach one",
+        ),
+        Service::Azure => (
+            &["AZURE_", "IDENTITY_"],
+            "set AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN, or attach an identity",
+        ),
+    };
+    let given: Vec<_> = (variables.iter().filter(|(_, value)| !value.is_empty()))
+        .filter_map(|(name, _)| name.to_str())
+        .filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix)))
+        .filter(|name| CREDENTIAL_WORDS.iter().any(|word| name.contains(word)))
+        .collect();
+    if given.is_empty() {
+        usual.to_owned()
+    } else {
+        format!("check {}, or {usual}", given.join(", "))
     }
 }
 
@@ -141,11 +178,11 @@ impl Setup<'_> {
     }
 
     fn built<T>(&self, result: object_store::Result<T>) -> Result<T, Failure> {
-        result.map_err(|error| invalid(&error, self.remedy))
+        result.map_err(|error| invalid(&error, &self.remedy))
     }
 
     fn explained<T>(&self, source: &Provider<T>) -> Arc<Explained<T>> {
-        Arc::new(Explained { source: Arc::clone(source), remedy: self.remedy })
+        Arc::new(Explained { source: Arc::clone(source), remedy: Arc::clone(&self.remedy) })
     }
 }
 
@@ -187,7 +224,26 @@ fn clean(name: &str, value: &OsString) -> Result<String, String> {
     } else if (name.ends_with("_REGION") || name.ends_with("_ACCOUNT_NAME")) && !is_name(value) {
         Err("must be a name of letters, digits and hyphens".to_owned())
     } else {
-        Ok(value.to_owned())
+        check_credential(name, value).map(|()| value.to_owned()).map_err(str::to_owned)
+    }
+}
+
+/// Refuses what a clipboard has added to a key or a token.
+fn check_credential(name: &str, value: &str) -> Result<(), &'static str> {
+    // This key is never sent, and a store's operator may choose any passphrase for it.
+    if name == "AWS_SECRET_ACCESS_KEY" || !WORD_ENDINGS.iter().any(|end| name.ends_with(end)) {
+        return Ok(());
+    }
+    let is_azure_key =
+        name.starts_with("AZURE_") && name.ends_with("_KEY") && !name.contains("SAS");
+    if !value.is_ascii() {
+        Err("contains a character that is not ASCII, perhaps an invisible one; copy it again")
+    } else if value.contains(' ') && name != s3::CONTAINER_TOKEN {
+        Err("contains a space; copy it again")
+    } else if is_azure_key && STANDARD.decode(value).is_err() {
+        Err("is not Base64; copy it again, without quotes")
+    } else {
+        Ok(())
     }
 }
 
@@ -197,7 +253,7 @@ type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 #[derive(Debug)]
 struct Explained<T> {
     source: Provider<T>,
-    remedy: &'static str,
+    remedy: Arc<str>,
 }
 
 impl<T> Explained<T> {
@@ -212,7 +268,7 @@ impl<T> Explained<T> {
         };
         let cause = cause.filter(|cause| *cause == Cause::Unavailable).unwrap_or(Cause::Refused);
         let failure = Failure::new(cause, format!("no credentials were found: {text}"));
-        credentials_error(failure.advise(self.remedy))
+        credentials_error(failure.advise(&*self.remedy))
     }
 }
 

@@ -21,7 +21,7 @@ const PARTITIONS: [(&str, &str); 2] = [("cn-", "amazonaws.com.cn"), ("eusc-", "a
 const ENCRYPTION: &str = "AWS_SERVER_SIDE_ENCRYPTION";
 const CUSTOMER_KEY: &str = "AWS_SSE_CUSTOMER_KEY_BASE64";
 const CUSTOMER_KEY_BYTES: usize = 32;
-const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN";
+pub(super) const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN";
 
 impl Setup<'_> {
     pub(super) fn s3(&self) -> Result<Stores, Failure> {
@@ -64,9 +64,9 @@ impl Setup<'_> {
         client.container_token =
             match builder.get_config_value(&S3Key::ContainerAuthorizationTokenFile) {
                 Some(path) => Some(ContainerToken::File(path)),
-                None => self
-                    .variable(CONTAINER_TOKEN)?
-                    .map(|it| ContainerToken::Given(secret_header(&it))),
+                None => (self.variable(CONTAINER_TOKEN)?)
+                    .map(|it| secret_header(CONTAINER_TOKEN, &it).map(ContainerToken::Given))
+                    .transpose()?,
             };
         builder = builder.with_config(S3Key::ContainerAuthorizationTokenFile, "/dev/null");
         Ok(self.explained(self.built(builder.with_http_connector(client).build())?.credentials()))
@@ -90,17 +90,22 @@ impl Setup<'_> {
         let digest =
             STANDARD.encode(Md5::digest(key.ok_or_else(|| of_variable(CUSTOMER_KEY, problem))?));
         let mut headers = HeaderMap::new();
-        headers.insert("x-amz-server-side-encryption-customer-algorithm", secret_header("AES256"));
-        headers.insert("x-amz-server-side-encryption-customer-key", secret_header(&text));
-        headers.insert("x-amz-server-side-encryption-customer-key-md5", secret_header(&digest));
+        for (name, value) in [
+            ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+            ("x-amz-server-side-encryption-customer-key", &text),
+            ("x-amz-server-side-encryption-customer-key-md5", &digest),
+        ] {
+            headers.insert(name, secret_header(CUSTOMER_KEY, value)?);
+        }
         Ok(Some(headers))
     }
 }
 
-fn secret_header(text: &str) -> HeaderValue {
-    let mut value = HeaderValue::from_str(text).expect("a cleaned value has no control character");
+fn secret_header(variable: &str, text: &str) -> Result<HeaderValue, Failure> {
+    let mut value = HeaderValue::from_str(text)
+        .map_err(|_| of_variable(variable, "does not fit in an HTTP header; copy it again"))?;
     value.set_sensitive(true);
-    value
+    Ok(value)
 }
 
 fn builder_of(
