@@ -171,7 +171,7 @@ func gatewayHeaderCases(add func(method, path, body string, headers ...string)) 
 	for _, header := range []string{"Content-Type: application/json", "Content-Type: text/plain", "Content-Type: application/grpc", "Accept: text/html", "TE: trailers", "TE: x, Trailers",
 		"Grpc-Metadata-Hasleader: true", "Grpc-Metadata-Client-Api-Version: 3.7", "Grpc-Metadata-Grpc-Timeout: 1n", "Grpc-Metadata-Te: x", "Grpc-Metadata-Content-Type: x", "Authorization: x", "Grpc-Metadata-Token: x",
 		"Grpc-Metadata-A-Bin: YQ", "Grpc-Metadata-A-Bin: YQ==", "Grpc-Metadata-A-Bin: !!", "Grpc-Metadata-A-Bin: YQ=a", "Grpc-Metadata-A-Bin: Y", "Grpc-Timeout: 5S", "Grpc-Timeout: 0S", "Grpc-Timeout: -1S", "Grpc-Timeout: 1n",
-		"Grpc-Timeout: S", "Grpc-Timeout: 1", "Grpc-Timeout: x", "Grpc-Timeout: 1.5S", "Grpc-Timeout: 1x", "Origin: http://a", "X-HTTP-Method-Override: GET", "Expect: 100-continue"} {
+		"Grpc-Timeout: S", "Grpc-Timeout: 1", "Grpc-Timeout: x", "Grpc-Timeout: 1.5S", "Grpc-Timeout: 1x", "X-HTTP-Method-Override: GET", "Expect: 100-continue"} {
 		add("POST", "/v3/kv/range", get, header)
 		add("POST", "/v3/kv/range", `{}`, header)
 	}

@@ -102,7 +102,7 @@ func (g *gateway) handshake(method string, headers ...string) {
 func TestGatewayWebSockets(t *testing.T) {
 	harness.Parallel(t)
 	logs := fixture.Both(func(kind harness.Kind) []string {
-		m := harness.Launch(t, kind)
+		m := harness.Launch(t, kind, "--cors=*")
 		g := newGateway(m.ClientURL())
 		put := func(value string) {
 			g.ask(gatewayRequest{method: "POST", path: "/v3/kv/put", body: `{"key":"YQ==","value":"` + value + `"}`})
@@ -137,7 +137,7 @@ func TestGatewayWebSockets(t *testing.T) {
 		s.read(2)
 		s.write(`[]`)
 		s.read(1)
-		s = g.socket("/v3beta/lease/keepalive?method=GET", "Cookie: token=x", "Origin: http://evil.example")
+		s = g.socket("/v3beta/lease/keepalive?method=GET", "Cookie: token=x", "Origin: http://app.example")
 		s.write(`{"ID":7}`)
 		s.read(1)
 		s.close()

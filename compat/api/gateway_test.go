@@ -166,7 +166,13 @@ func TestGatewayAccess(t *testing.T) {
 	harness.Parallel(t)
 	logs := fixture.Both(func(kind harness.Kind) []string {
 		open := newGateway(harness.Launch(t, kind, "--cors=http://ok.example:80", "--host-whitelist=127.0.0.1").ClientURL())
-		for _, origin := range []string{"http://ok.example:80", "http://evil.example", ""} {
+		// etcd executes the request of a page that may not read the response. Quorate refuses it.
+		other := newGateway(open.url)
+		body := other.ask(gatewayRequest{method: "POST", path: "/v3/kv/range", body: `{"key":"YQ=="}`, headers: []string{"Origin: http://other.example"}})
+		if strings.Contains(body, "another origin") != (kind == harness.Ours && !fixture.RealTwice()) {
+			t.Errorf("%v answered another origin with %s", kind, other.lines)
+		}
+		for _, origin := range []string{"http://ok.example:80", ""} {
 			for _, method := range []string{"POST", "OPTIONS", "GET"} {
 				headers := []string{}
 				if origin != "" {

@@ -170,6 +170,12 @@ func TestConsoleFollowsMemberFlags(t *testing.T) {
 	c.send("GET", "/console", "").expect(t, 200, "?slash.js")
 	c.post("/v3/kv/range", consoleKey).expect(t, 404)
 	c.post("/console/v3/kv/range", consoleKey, "Host: other.example").expect(t, http.StatusMisdirectedRequest)
+
+	// Without a list, only a browser needs a known name. It learns that when it opens the page.
+	c.base = harness.Launch(t, harness.Ours, "--enable-console").ClientURL()
+	c.send("GET", "/console/", "", "Host: other.example").expect(t, 200)
+	c.send("GET", "/console/", "", "Host: other.example", "Accept: text/html").expect(t, 421, "*,other.example")
+	c.post("/console/v3/kv/range", consoleKey, "Host: other.example", "Origin: http://other.example").expect(t, 421)
 }
 
 // TestConsoleSession checks that a link works once, and that nothing reaches the cluster without a session.

@@ -119,7 +119,7 @@ func TestRejectedRequestsAreExplained(t *testing.T) {
 	run("host", []string{"--host-whitelist=127.0.0.1"}, post("/version", "", "Host=other.example"),
 		"rejecting HTTP request to prevent DNS rebinding attacks", "host=other.example", "setting=--host-whitelist")
 	run("origin", []string{"--cors=http://ok.example:80"}, post("/version", "", "Origin=http://other.example"),
-		"a browser may not read a response, because its page's origin is not allowed", "origin=other.example", "setting=--cors")
+		"rejected a request from a web page of another origin", "origin=other.example", "setting=--cors")
 	const off = "rejected a request for an API that is turned off"
 	run("no-v2", nil, post("/v2/keys/a", ""), off, "setting=--enable-v2")
 	run("no-gateway", []string{"--enable-grpc-gateway=false"}, post("/v3/kv/range", "{}"), off, "setting=--enable-grpc-gateway")

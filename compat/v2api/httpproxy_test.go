@@ -554,3 +554,22 @@ func TestHTTPProxyTLS(t *testing.T) {
 	}
 	t.Log(out[1])
 }
+
+// TestHTTPProxyJudgesWebPages has a member without --cors, so only the proxy's setting can admit a page.
+func TestHTTPProxyJudgesWebPages(t *testing.T) {
+	harness.Parallel(t)
+	fixture.OwnTools(t)
+	c := harness.NewCluster(t, false, []harness.Kind{harness.Ours})
+	c.Start(c.Members...)
+	proxy := fixture.StartHTTPProxy(t, harness.Ours, "--initial-cluster="+c.Members[0].Initial, "--cors=https://app.example")
+	for origin, want := range map[string]string{"https://app.example": "200 https://app.example", "https://other.example": "403 "} {
+		request := expect.ResultOf(http.NewRequest("POST", proxy.ClientURL()+"/v3/kv/range", strings.NewReader(`{"key":"YQ=="}`)))(t)
+		request.Header.Set("Origin", origin)
+		request.Header.Set("Sec-Fetch-Site", "cross-site")
+		response := expect.ResultOf(http.DefaultClient.Do(request))(t)
+		response.Body.Close()
+		if got := fmt.Sprint(response.StatusCode, " ", response.Header.Get("Access-Control-Allow-Origin")); got != want {
+			t.Errorf("%s got %q", origin, got)
+		}
+	}
+}

@@ -71,6 +71,29 @@ fn client_port() {
 }
 
 #[test]
+fn a_page_of_another_origin_gets_nothing() {
+    let directory = tempdir().unwrap();
+    let server = Server::start(directory.path(), &["--enable-v2"]);
+    let (other, embedded) = ("Origin: https://app.example\r\n", "Sec-Fetch-Site: cross-site\r\n");
+    let socket = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                  Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
+    for (port, method, target, headers) in [
+        (&server.client, "POST", "/v3/lease/grant", other),
+        (&server.client, "OPTIONS", "/v3/kv/put", other),
+        (&server.client, "GET", "/v3/watch", &format!("{other}{socket}")),
+        (&server.client, "POST", "/v2/keys/queue?value=1", other),
+        (&server.client, "GET", "/v2/keys/", embedded),
+        (&server.peer, "POST", "/leases", other),
+    ] {
+        let (status, head, _) = request(port, method, target, headers);
+        assert_eq!(status, 403, "{method} {target}");
+        assert!(!head.contains("access-control"), "{head}");
+    }
+    let (status, _, body) = request(&server.client, "POST", "/v3/lease/leases", "");
+    assert!(status == 200 && !body.contains("\"ID\""), "{body}");
+}
+
+#[test]
 fn a_wrong_v2_password_is_refused_and_audited_however_the_path_is_encoded() {
     let directory = tempdir().unwrap();
     let log = directory.path().join("audit");

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 
 import { Api } from "./api.ts";
-import type { Site } from "./browser.ts";
+import { PUBLIC_HOST, type Site } from "./browser.ts";
 import { certificate } from "./certificates.ts";
 import { Program, binaries, eventually, freePort, temporaryDirectory } from "./process.ts";
 
@@ -130,6 +130,7 @@ export class Cluster {
 
 function commonFlags(options: ClusterOptions): string[] {
   const flags = ["--unsafe-no-fsync", "--bcrypt-cost=4", "--auth-token-ttl=3600"];
+  flags.push(`--host-whitelist=*,${PUBLIC_HOST}`);
   // A single member starts at once with any timeout. Several members must not lose their leader
   // only because the machine is busy.
   if ((options.size ?? 1) > 1) flags.push("--election-timeout=2000");

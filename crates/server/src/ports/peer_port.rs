@@ -183,6 +183,11 @@ impl PeerPort {
         peer: RemoteAddress,
         permit: &OnceLock<GatePermit>,
     ) -> Response<Body> {
+        // Only browsers send this header, and no page has any business here.
+        if request.headers().contains_key(header::ORIGIN) {
+            let text = "the peer port does not serve web pages";
+            return closing(response::error(StatusCode::FORBIDDEN, text));
+        }
         if request.uri().path() == JOIN_STATUS_PATH
             && let Some(json) = self.join_status.lock().clone()
         {

@@ -173,11 +173,19 @@ fn set_proxy(config: &mut Config, text: &str) -> SetResult {
 }
 
 pub(crate) fn set_cors(config: &mut Config, text: &str) -> SetResult {
-    let origin = |word: String| match word.as_str() {
-        "" | "*" => Ok("*".to_owned()),
-        url => Url::parse(url).map(|url| url.to_string()).map_err(|error| error.to_string()),
+    let origin = |word: String| {
+        if word == "*" {
+            return Ok(word);
+        }
+        let url = Url::parse(&word).or_else(|it| Url::parse(&with_default_port(&word)).or(Err(it)));
+        url.map(|url| url.to_string()).map_err(|error| error.to_string())
     };
-    assign(&mut config.cors, words(text).map(origin).collect())
+    assign(&mut config.cors, words(text).filter(|word| !word.is_empty()).map(origin).collect())
+}
+
+/// Appends the default port of its scheme to the origin of a web page.
+pub fn with_default_port(origin: &str) -> String {
+    format!("{origin}:{}", if origin.starts_with("https:") { 443 } else { 80 })
 }
 
 fn set_host_whitelist(config: &mut Config, text: &str) -> SetResult {
@@ -371,8 +379,8 @@ pub(crate) static FLAGS: &[Flag] = flags! {
         "Allow only these TLS 1.2 cipher suites, separated by commas.";
     Security "tls-min-version" "TLS1.2" set!(text tls_min_version), "The oldest TLS version to accept: TLS1.2 or TLS1.3.";
     Security "tls-max-version" "" set!(text tls_max_version), "The newest TLS version to accept: TLS1.2 or TLS1.3.";
-    Security "cors" "*" effect!(cors, Form::Text, set_cors), "The origins whose web pages may call the HTTP API (* or empty: all).";
-    Security "host-whitelist" "*" effect!(host_whitelist, Form::Text, set_host_whitelist), "The Host headers to accept on HTTP requests without TLS (* or empty: all).";
+    Security "cors" "" effect!(cors, Form::Text, set_cors), "The other origins whose web pages may call the HTTP API, such as https://app.example (*: all).";
+    Security "host-whitelist" "*" effect!(host_whitelist, Form::Text, set_host_whitelist), "The Host headers to accept on HTTP requests without TLS. With *, programs may use any name, and web pages an IP address, localhost, an advertised host or another name in this list.";
 
     Auth "auth-token" "simple" set!(text auth_token), "The type of login token: simple, or jwt followed by its options.";
     Auth "bcrypt-cost" "10" set!(u64 bcrypt_cost), "The bcrypt cost for new passwords. Each step doubles the time of a login.";

@@ -50,6 +50,7 @@ use net::Url;
 
 pub use backup::Backup;
 pub use cluster::InitialCluster;
+pub use flags::with_default_port;
 pub use gates::Gate;
 pub use groups::{AutoJoin, CertificateUser, Discovery, Proxy, ProxyMode, Tls};
 pub use help::{flag_listing, usage};
@@ -228,7 +229,6 @@ impl Default for Config {
     #[expect(clippy::too_many_lines, reason = "one line for each setting")]
     fn default() -> Self {
         let urls = |text: &str| Url::parse(text).into_iter().collect::<Vec<_>>();
-        let all = || BTreeSet::from(["*".to_owned()]);
         Self {
             name: DEFAULT_NAME.to_owned(),
             data_dir: String::new(),
@@ -309,8 +309,8 @@ impl Default for Config {
             audit_policy: String::new(),
             audit_strict: false,
             limits: String::new(),
-            cors: all(),
-            host_whitelist: all(),
+            cors: BTreeSet::new(),
+            host_whitelist: BTreeSet::from(["*".to_owned()]),
             log: logging::Settings::default(),
             enable_pprof: false,
             metrics: "basic".to_owned(),

@@ -1,11 +1,17 @@
 //! Controls access from web browsers: `--cors` and `--host-whitelist`.
+//!
+//! *Invariants.*
+//! 1. A request from a page of another origin is not executed, unless `--cors` allows that origin.
+//! 2. Without TLS, a page is served only under a host name that a stranger's DNS server cannot
+//!    point at this port. Otherwise the stranger's page would count as the same origin.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use config::Config;
 use grpc::Body;
-use grpc::plain::response;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
+use grpc::plain::{origin, response};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use net::RemoteAddress;
 
 use crate::rejection::Cause;
@@ -16,67 +22,108 @@ const HOST: Cause = Cause::new(
     "if the host name is yours, add it to the setting, or use TLS",
 );
 const ORIGIN: Cause = Cause::new(
-    "a browser may not read a response, because its page's origin is not allowed",
+    "rejected a request from a web page of another origin",
     "--cors",
     "if the page is yours, add its origin to the setting",
 );
 
+/// The entry of either list that stands for all names.
+const ALL: &str = "*";
+
 /// The allowed origins and host names of a client port.
 #[derive(Debug)]
 pub struct Access {
-    /// The allowed origins; `None` allows all.
-    origins: Option<BTreeSet<String>>,
-    /// The allowed `Host` headers; `None` allows all.
-    hosts: Option<BTreeSet<String>>,
+    /// The other origins whose pages are served.
+    origins: BTreeSet<String>,
+    /// The names of `--host-whitelist`. With [`ALL`], they limit only browsers.
+    hosts: BTreeSet<String>,
+    /// The hosts of the advertised client URLs.
+    advertised: Vec<String>,
 }
 
 impl Access {
     /// The rules of `--cors` and `--host-whitelist`.
     pub fn of(config: &Config) -> Self {
-        let some = |list: &BTreeSet<String>| {
-            (!list.is_empty() && !list.contains("*")).then(|| list.clone())
-        };
-        Self { origins: some(&config.cors), hosts: some(&config.host_whitelist) }
+        let advertised = config.advertise_client_urls.iter().map(|url| url.host().to_owned());
+        Self {
+            origins: config.cors.clone(),
+            hosts: config.host_whitelist.clone(),
+            advertised: advertised.collect(),
+        }
     }
 
-    /// Returns an error response if the request's host name is not allowed. This prevents DNS
-    /// rebinding, where an attacker's page makes its own name resolve to this member.
-    pub fn refuse(
+    /// Returns an error response if the host name of a request without TLS is not allowed. This
+    /// prevents DNS rebinding. `opens_page` counts the request as a browser's without an `Origin`.
+    pub fn refuse_host<B>(
         &self,
-        headers: &HeaderMap,
-        uri: &Uri,
+        request: &Request<B>,
+        opens_page: bool,
         client: RemoteAddress,
     ) -> Option<Response<Body>> {
-        let hosts = self.hosts.as_ref()?;
-        let given = header_text(headers, header::HOST).or(uri.host()).unwrap_or_default();
+        let given = header_text(request.headers(), header::HOST).or(request.uri().host());
+        let given = given.unwrap_or_default();
         let host = net::url::split_host_port(given).map_or(given, |(host, _)| host);
-        if hosts.contains(host) {
+        let is_browser = opens_page || request.headers().contains_key(header::ORIGIN);
+        let is_open = self.hosts.is_empty() || self.hosts.contains(ALL);
+        if self.hosts.contains(host) && host != ALL || is_open && (!is_browser || self.is_own(host))
+        {
             return None;
         }
         HOST.log(client, host, |fields| fields.text("host", host));
+        let list = if is_open { format!("{ALL},{host}") } else { host.to_owned() };
         let text = format!(
             "\netcd received your request, but the Host header was unrecognized.\n\n\
-             Use TLS, or allow the name: etcd --host-whitelist {host:?}\n\n\
+             Use TLS, or allow the name: etcd --host-whitelist {list:?}\n\n\
              Without this check a foreign page could reach the member by DNS rebinding \
              (CVE-2018-5702).\n"
         );
         Some(response::error(StatusCode::MISDIRECTED_REQUEST, &text))
     }
 
-    /// Adds the CORS headers that tell a browser whether the requesting page may read the response.
-    pub fn allow(&self, request: &HeaderMap, response: &mut HeaderMap, client: RemoteAddress) {
-        let origin = match &self.origins {
-            None => Some(HeaderValue::from_static("*")),
-            Some(origins) => request
-                .get(header::ORIGIN)
-                .filter(|given| given.to_str().is_ok_and(|given| origins.contains(given)))
-                .cloned(),
+    /// Whether `host` is an address, or a name that the operator has given to this machine.
+    fn is_own(&self, host: &str) -> bool {
+        let names = self.hosts.iter().chain(&self.advertised).map(String::as_str);
+        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || names.chain(["localhost"]).any(|name| name != ALL && name.eq_ignore_ascii_case(host))
+    }
+
+    /// Returns an error response for a page of another origin that `--cors` does not allow.
+    pub fn refuse_origin<B>(
+        &self,
+        request: &Request<B>,
+        client: RemoteAddress,
+    ) -> Option<Response<Body>> {
+        let given = header_text(request.headers(), header::ORIGIN).unwrap_or_default();
+        if origin::is_same(request.method(), request.uri(), request.headers())
+            || self.origins.contains(ALL)
+            || self.is_listed(given)
+        {
+            return None;
+        }
+        ORIGIN.log(client, given, |fields| fields.text("origin", given));
+        let text = "requests from pages of another origin are refused; add the origin to --cors";
+        Some(response::error(StatusCode::FORBIDDEN, text))
+    }
+
+    /// Whether `--cors` names this origin. A browser leaves out the default port.
+    fn is_listed(&self, origin: &str) -> bool {
+        let with_port = config::with_default_port(origin);
+        let is_equal = |listed: &String| {
+            listed.eq_ignore_ascii_case(origin) || listed.eq_ignore_ascii_case(&with_port)
         };
-        let Some(origin) = origin else {
-            if let Some(given) = header_text(request, header::ORIGIN) {
-                ORIGIN.log(client, given, |fields| fields.text("origin", given));
-            }
-            return;
+        self.origins.iter().any(is_equal)
+    }
+
+    /// Adds the CORS headers that tell a browser whether the requesting page may read the response.
+    pub fn allow(&self, request: &HeaderMap, response: &mut HeaderMap) {
+        // A page must not read the cached response to a request that had no origin.
+        response.append(header::VARY, HeaderValue::from_static("origin"));
+        let origin = match request.get(header::ORIGIN) {
+            _ if self.origins.contains(ALL) => HeaderValue::from_static(ALL),
+            // Programs get the same headers as from etcd. No browser acts on them.
+            None if self.origins.is_empty() => HeaderValue::from_static(ALL),
+            Some(given) if given.to_str().is_ok_and(|given| self.is_listed(given)) => given.clone(),
+            _ => return,
         };
         response.insert(
             header::ACCESS_CONTROL_ALLOW_METHODS,
@@ -99,35 +146,72 @@ fn header_text(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn access(origins: &[&str], hosts: &[&str]) -> Access {
-        let set = |list: &[&str]| list.iter().map(|&word| word.to_owned()).collect();
-        Access::of(&Config { cors: set(origins), host_whitelist: set(hosts), ..Config::default() })
-    }
-
-    fn headers(name: header::HeaderName, value: &'static str) -> HeaderMap {
-        HeaderMap::from_iter([(name, HeaderValue::from_static(value))])
+    /// The status of a POST without TLS, and the origin that may read the response.
+    fn answer(flags: &str, host: &str, origin: &str) -> (u16, Option<HeaderValue>) {
+        let flags = format!("--advertise-client-urls=http://m1.example:2379 {flags}");
+        let flags = Vec::from_iter(flags.split_whitespace().map(str::to_owned));
+        let Ok(config::Outcome::Serve(config, _)) = config::from_command_line(&flags, &[]) else {
+            panic!("{flags:?}");
+        };
+        let (access, client) = (Access::of(&config), RemoteAddress::Unix);
+        let mut request = Request::post("/v3/kv/put").header(header::HOST, host);
+        if !origin.is_empty() {
+            request = request.header(header::ORIGIN, origin);
+        }
+        let request = request.body(()).unwrap();
+        let refusal = access.refuse_host(&request, false, client);
+        if let Some(refusal) = refusal.or_else(|| access.refuse_origin(&request, client)) {
+            return (refusal.status().as_u16(), None);
+        }
+        let mut headers = HeaderMap::new();
+        access.allow(request.headers(), &mut headers);
+        assert_eq!(headers[header::VARY], "origin");
+        (200, headers.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN))
     }
 
     #[test]
-    fn a_foreign_host_name_is_refused() {
-        let access = access(&["*"], &["ok.example", "::1"]);
-        let uri = Uri::from_static("/health");
-        let refused = |host| access.refuse(&headers(header::HOST, host), &uri, RemoteAddress::Unix);
-        assert!(refused("ok.example:2379").is_none());
-        assert!(refused("ok.example").is_none());
-        assert!(refused("[::1]:2379").is_none());
-        let refusal = refused("evil.example:2379").expect("refused");
-        assert_eq!(refusal.status(), StatusCode::MISDIRECTED_REQUEST);
+    fn a_page_is_served_only_under_a_known_host() {
+        let (both, only) = ("--host-whitelist=*,web.example", "--host-whitelist=web.example,::1");
+        for (flags, host, program, page) in [
+            ("", "10.0.0.1:2379", 200, 200),
+            ("", "[::1]:2379", 200, 200),
+            ("", "[::1]", 200, 200),
+            ("", "localhost:9", 200, 200),
+            ("", "M1.example:2379", 200, 200),
+            ("", "web.example:2379", 200, 421),
+            ("", "127.0.0.1.example", 200, 421),
+            ("", "*", 200, 421),
+            ("--cors=*", "web.example", 200, 421),
+            (both, "web.example", 200, 200),
+            (both, "other.example", 200, 421),
+            (only, "web.example:80", 200, 200),
+            (only, "[::1]:2379", 200, 200),
+            (only, "other.example:2379", 421, 421),
+        ] {
+            let statuses = ["", &format!("http://{host}")].map(|it| answer(flags, host, it).0);
+            assert_eq!(statuses, [program, page], "{flags} {host}");
+        }
     }
 
     #[test]
-    fn an_origin_is_echoed_when_it_is_listed() {
-        let access = access(&["http://ok.example:80"], &["*"]);
-        for (origin, allowed) in [("http://ok.example:80", true), ("http://evil.example", false)] {
-            let mut response = HeaderMap::new();
-            access.allow(&headers(header::ORIGIN, origin), &mut response, RemoteAddress::Unix);
-            let echoed = header_text(&response, header::ACCESS_CONTROL_ALLOW_ORIGIN);
-            assert_eq!(echoed, allowed.then_some(origin));
+    fn another_origin_needs_cors() {
+        let page = "https://app.example";
+        for (flags, origin, status, reader) in [
+            ("", "", 200, Some("*")),
+            ("", "http://localhost:2379", 200, None),
+            ("", "http://localhost:8080", 403, None),
+            ("", "null", 403, None),
+            ("", page, 403, None),
+            ("--cors=", page, 403, None),
+            ("--cors=*", page, 200, Some("*")),
+            ("--cors=https://app.example", page, 200, Some(page)),
+            ("--cors=https://app.example:443", page, 200, Some(page)),
+            ("--cors=https://app.example:8443,", page, 403, None),
+            ("--cors=http://app.example", page, 403, None),
+            ("--cors=https://app.example", "", 200, None),
+        ] {
+            let expected = (status, reader.map(HeaderValue::from_static));
+            assert_eq!(answer(flags, "localhost:2379", origin), expected, "{flags} {origin}");
         }
     }
 }

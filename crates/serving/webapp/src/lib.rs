@@ -13,12 +13,11 @@
 //! *Absent.* Sockets, sessions and the API itself. The source of the files is in `web/`.
 
 mod files;
-mod origin;
 pub mod read_only;
 
 use grpc::Body;
 use grpc::json::{Failure, failure};
-use grpc::plain::response;
+use grpc::plain::{origin, response};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request};
 
 /// The header with the session token. Every POST needs it, because a browser lets another origin
@@ -76,7 +75,7 @@ impl App {
     /// Answers a request, or returns `None` for a POST of JSON from the console's own origin, which
     /// the caller serves. `name` comes from [`name_of`].
     pub async fn answer(self, request: &request::Parts, name: &str) -> Option<Response<Body>> {
-        if !origin::is_allowed(request) {
+        if !origin::is_same(&request.method, &request.uri, &request.headers) {
             return Some(failure(&CROSS_ORIGIN));
         }
         let name = request.uri.query().filter(|query| *query == SLASH_SCRIPT).unwrap_or(name);

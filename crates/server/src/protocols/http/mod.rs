@@ -53,16 +53,20 @@ pub(crate) async fn serve(
         return probes.serve(port, &path.route, &mut request).await;
     }
     let client = *origin.address();
+    let app = pipeline.options().console.filter(|_| console::serves(request.uri().path()));
+    // The console's page is refused too, because its scripts could not load to show the reason.
+    let opens_page = app.is_some() && console::wants_page(request.headers());
     // The host whitelist applies only without TLS. With TLS, the certificate proves the host name.
     if request.extensions().get::<net::RemoteIdentity>().is_none()
-        && let Some(refusal) = access.refuse(request.headers(), request.uri(), client)
+        && let Some(refusal) = access.refuse_host(&request, opens_page, client)
     {
         return refusal;
     }
-    if let Some(app) = pipeline.options().console
-        && console::serves(request.uri().path())
-    {
+    if let Some(app) = app {
         return Box::pin(console::serve(pipeline, app, &origin, request)).await;
+    }
+    if let Some(refusal) = access.refuse_origin(&request, client) {
+        return refusal;
     }
     let headers = request.headers().clone();
     let mut response = if request.method() == Method::OPTIONS {
@@ -94,7 +98,7 @@ pub(crate) async fn serve(
         }
     };
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        access.allow(&headers, response.headers_mut(), client);
+        access.allow(&headers, response.headers_mut());
     }
     response
 }

@@ -1,6 +1,7 @@
 //! Helpers for plain HTTP: query parameters and small responses.
 
 pub mod gzip;
+pub mod origin;
 mod path;
 mod query;
 pub mod response;

@@ -216,7 +216,7 @@ impl Proxy {
 
     async fn respond(
         &self,
-        request: Request<Source>,
+        mut request: Request<Source>,
         peer: RemoteAddress,
         is_tls: bool,
         port: Port,
@@ -247,11 +247,13 @@ impl Proxy {
             *refusal.status_mut() = StatusCode::NOT_IMPLEMENTED;
             return own(refusal);
         }
-        if !is_tls && let Some(refusal) = self.access.refuse(request.headers(), request.uri(), peer)
-        {
+        let by_host = if is_tls { None } else { self.access.refuse_host(&request, false, peer) };
+        if let Some(refusal) = by_host.or_else(|| self.access.refuse_origin(&request, peer)) {
             return own(refusal);
         }
         let headers = request.headers().clone();
+        // The proxy's settings decide, because a member does not know the proxy's names.
+        grpc::plain::origin::forget(request.headers_mut());
         let mut response = if request.method() == Method::OPTIONS {
             own(Response::new(grpc::Body::Empty))
         } else if path.route == OWN_CONFIG {
@@ -260,7 +262,8 @@ impl Proxy {
             forward::forward(&self.endpoints, &self.metrics, request, peer).await
         };
         // Replace the member's CORS headers, because browsers reject duplicates.
-        self.access.allow(&headers, response.headers_mut(), peer);
+        response.headers_mut().remove(http::header::ACCESS_CONTROL_ALLOW_ORIGIN);
+        self.access.allow(&headers, response.headers_mut());
         response
     }
 

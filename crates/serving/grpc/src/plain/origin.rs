@@ -1,24 +1,33 @@
-//! Decides whether a request comes from the console's own page.
+//! Decides whether a request comes from a web page of another origin.
 //!
 //! *Absent.* The check of the host name against DNS rebinding, which differs between the servers.
 
 use http::uri::Authority;
-use http::{Method, header, request};
+use http::{HeaderMap, Method, Uri, header};
 
-/// Whether the request is from the console's origin, from a program that is not a browser, or from
-/// a user who follows a link to the console.
-pub(crate) fn is_allowed(request: &request::Parts) -> bool {
-    let value = |name: &str| request.headers.get(name).map(|it| it.to_str().unwrap_or_default());
+/// The header in which a browser says how the requesting page relates to the server.
+const FETCH_SITE: &str = "sec-fetch-site";
+
+/// Whether the request is from a page of this server, from a program that is not a browser, or from
+/// a user who follows a link.
+pub fn is_same(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
+    let value = |name: &str| headers.get(name).map(|it| it.to_str().unwrap_or_default());
     // The browser's own verdict comes first, because it is also right behind a proxy that changes
     // the Host header. Browsers send it only over TLS and to loopback addresses.
-    if let Some(site) = value("sec-fetch-site") {
-        let is_link = request.method == Method::GET && value("sec-fetch-mode") == Some("navigate");
+    if let Some(site) = value(FETCH_SITE) {
+        let is_link = method == Method::GET && value("sec-fetch-mode") == Some("navigate");
         return matches!(site, "same-origin" | "none") || is_link;
     }
     let Some(origin) = value(header::ORIGIN.as_str()) else { return true };
-    let host = value(header::HOST.as_str()).or(request.uri.authority().map(Authority::as_str));
+    let host = value(header::HOST.as_str()).or(uri.authority().map(Authority::as_str));
     let origin = origin.strip_prefix("http://").or(origin.strip_prefix("https://"));
     origin.zip(host).is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host))
+}
+
+/// Removes the headers that name the requesting page, for a proxy that has judged them itself.
+pub fn forget(headers: &mut HeaderMap) {
+    headers.remove(header::ORIGIN);
+    headers.remove(FETCH_SITE);
 }
 
 #[cfg(test)]
@@ -30,7 +39,8 @@ mod tests {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        is_allowed(&request.body(()).unwrap().into_parts().0)
+        let request = request.body(()).unwrap();
+        is_same(request.method(), request.uri(), request.headers())
     }
 
     #[test]
@@ -44,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn another_site_may_only_link_to_the_console() {
+    fn another_site_may_only_link() {
         for site in ["cross-site", "same-site"] {
             let from = |mode| [("sec-fetch-site", site), ("sec-fetch-mode", mode)];
             assert!(allows("GET", &from("navigate")));
