@@ -2,8 +2,9 @@
 ##
 ##   quorate --config-file /etc/quorate/quorate.yaml
 ##
-## The keys are named like the flags in `quorate --help`. With a configuration file, other flags
-## and ETCD_* variables are ignored. Remove a single leading # to enable an optional setting.
+## The keys are named like the flags in `quorate --help`, but those for certificates belong in the
+## two sections at the end. With a configuration file, other flags and ETCD_* variables are ignored.
+## Remove a single leading # to enable an optional setting.
 ##
 ## Quorate accepts units such as 8GiB and 10m. etcd needs plain numbers there: bytes, milliseconds
 ## for the two raft timings, and nanoseconds for other durations.

@@ -52,6 +52,15 @@ pub(crate) fn read(args: impl Iterator<Item = OsString>) -> Result<Settings, Exi
     let call = proxy::call(args)?;
     let values = &call.values;
     let text = |name: &str| values.text(name).to_owned();
+    // Without a certificate, the gateway passes TLS through, and the members check their clients.
+    let is_set = |name: &str| !values.text(name).is_empty();
+    if is_set("trusted-ca-file") && is_set("cert-file") && !is_set("client-trusted-ca-file") {
+        cli::output::report(
+            "--trusted-ca-file has no effect in the gateway; to demand client certificates, set \
+             --client-trusted-ca-file instead",
+        );
+        return Err(ExitCode::FAILURE);
+    }
     Ok(Settings {
         listen_addr: text("listen-addr"),
         endpoints: values.words("endpoints").to_vec(),
@@ -87,5 +96,8 @@ mod tests {
         assert_eq!(start.retry_delay, Duration::from_secs(5));
         assert_eq!(start.listen_addr, "127.0.0.1:23790");
         assert!(read("gateway").is_err() && read("gateway start --nosuch").is_err());
+        let with_ca = |more: &str| read(&format!("gateway start --trusted-ca-file=a {more}"));
+        assert!(with_ca("--cert-file=c").is_err() && with_ca("--endpoints=a:1").is_ok());
+        assert!(with_ca("--cert-file=c --client-trusted-ca-file=a").is_ok());
     }
 }

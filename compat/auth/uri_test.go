@@ -85,8 +85,10 @@ func TestAuthEnableNeedsAnAdministratorWithURIs(t *testing.T) {
 	harness.Parallel(t)
 	fixture.OwnTools(t)
 	s := testcert.NewDir(t)
-	m := harness.Launch(t, harness.Ours, "--cert-file="+s.Path("good.pem"), "--key-file="+s.Path("good-key.pem"),
+	m := harness.Prepare(t, harness.Ours, "--cert-file="+s.Path("good.pem"), "--key-file="+s.Path("good-key.pem"),
 		"--trusted-ca-file="+s.Path("ca.pem"), "--client-cert-auth", "--client-cert-user=uri")
+	m.Flags = append(m.Flags, "--listen-client-urls="+m.ClientURL()+","+fixture.LocalURL("https", harness.FreePort()))
+	harness.MustStart(t, m)
 	client, must, ctx := fixture.Client(t, m), expect.Succeeds(t), t.Context()
 	addAdministrator := func(name string) {
 		must(client.UserAddWithOptions(ctx, name, "", &clientv3.UserAddOptions{NoPassword: true}))

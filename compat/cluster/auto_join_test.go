@@ -154,6 +154,7 @@ func TestAutoJoinByCertificate(t *testing.T) {
 	lost := c.Members[0]
 	duplicate := harness.Prepare(t, harness.Ours, lost.Flags...)
 	duplicate.Name, duplicate.Advertise, duplicate.Initial = lost.Name, lost.PeerURL(), lost.Initial
+	duplicate.Flags = slices.Concat(duplicate.Flags, []string{"--client-cert-auth=false"}) // it has no https URL
 	for _, m := range c.Members {
 		secure := fixture.LocalURL("https", harness.FreePort())
 		m.Flags = slices.Concat(m.Flags,

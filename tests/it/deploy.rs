@@ -88,7 +88,7 @@ fn the_unit_is_ready_by_notify_and_its_environment_is_understood() {
         .zip(text.lines())
         .map(|(cut, line)| if cut == line { line.to_owned() } else { format!("ETCD_{cut}") })
         .collect();
-    let all = pairs(&all.join("\n"));
+    let all = pairs(&all.join("\n").replace("http://10", "https://10"));
     assert!(all.iter().any(|(name, _)| name == "ETCD_CERT_FILE"), "{all:?}");
     drop(understood(&[], &all));
 }

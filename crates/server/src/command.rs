@@ -223,6 +223,7 @@ async fn serve(config: &mut Config) -> Result<End, StartError> {
     if startup::is_for_proxy(config)? {
         return Ok(End::Proxy);
     }
+    config.check_protections(false).map_err(StartError::Config)?;
     let mut hangups = Hangups::listen().map_err(classify(StartError::System))?;
     let tracing = config.tracing.clone();
     let is_ready = AtomicBool::new(false);

@@ -82,6 +82,7 @@ impl Config {
             return Err(invalid(&[key], format!("--{key} must be >0 (set to 0s)")));
         }
         self.validate_tls()?;
+        self.validate_protections(self.proxy.mode != ProxyMode::Off)?;
         self.check_supported()
     }
 

@@ -22,6 +22,7 @@ use super::flags::{DROP_V2_DATA, FLAGS, find, parse_urls, set_cors, similar};
 use super::gates::set_feature_gates;
 use super::json;
 use super::keys::{self, Deferred, Flat, ValueError};
+use super::overridden::misplaced;
 use super::parse::{Notice, Refusal, check_log_level, review_v2_settings};
 use super::removed::{RemovedFlag, find_removed};
 use super::value::Form;
@@ -133,6 +134,9 @@ impl Config {
                     if value.get("from").is_some() { &format!("{name}-from") } else { name };
                 if let Some(meant) = super::restore::meant_by(typed.trim_start_matches("etcd_")) {
                     let reason = format!("{key} is unknown; write {meant}, without indentation");
+                    return Err(source.error(&key, reason));
+                }
+                if let Some((key, reason)) = misplaced(&config, &key, &value) {
                     return Err(source.error(&key, reason));
                 }
                 if let Some(meant) = similar(name).and_then(find).and_then(keys::key_of) {
@@ -506,6 +510,7 @@ mod tests {
         for (text, named) in [
             ("name: a\nsocket-options:\n\treuse-port: true", "a tab"),
             ("socket-options:\n  reuse-port: true\n \treuse-address: true", "line 3 has a tab"),
+            ("socket-options:\n\u{a0}limits: a", "line 2 has a no-break space"),
             ("name:\u{a0}a", "line 1 has a no-break space (U+00A0)"),
             ("name:\u{a0}a\ndata-dir: d", "line 1 has a no-break space"),
             ("# \u{a0}\npre-vote: true\u{202f}", "line 2 has a no-break space (U+202F)"),
@@ -514,7 +519,7 @@ mod tests {
             assert!(refusal(text).contains(named), "{text:?}: {}", refusal(text));
         }
         // As in etcd, the indented key is an unknown key of the top level.
-        let warned = warnings("client-transport-security:\n\u{a0}\u{a0}client-cert-auth: true");
+        let warned = warnings("client-transport-security:\n\u{a0}\u{a0}cert-file: c");
         assert!(warned.iter().any(|it| it.contains("line 2 has a no-break space")), "{warned:?}");
         assert_eq!(warnings("name: a # \u{a0}\n#\u{a0}b"), [""; 0]);
     }

@@ -76,8 +76,7 @@ const SECTIONS: [&str; 7] = [
 ];
 
 /// The flags that have no key, as in etcd.
-const FLAGS_WITHOUT_KEY: [&str; 5] =
-    ["client-crl-file", "peer-crl-file", "raft-read-timeout", "raft-write-timeout", "config-file"];
+const FLAGS_WITHOUT_KEY: [&str; 3] = ["raft-read-timeout", "raft-write-timeout", "config-file"];
 
 /// The keys that etcd parses last, with other rules or error texts than their flags.
 const DEFERRED: [&str; 10] = [
@@ -95,13 +94,14 @@ const DEFERRED: [&str; 10] = [
 
 /// The keys inside sections, and the flags that they set.
 #[rustfmt::skip]
-const NESTED: [(&str, &str); 35] = [
+const NESTED: [(&str, &str); 37] = [
     ("client-transport-security.cert-file", "cert-file"),
     ("client-transport-security.key-file", "key-file"),
     ("client-transport-security.client-cert-file", "client-cert-file"),
     ("client-transport-security.client-key-file", "client-key-file"),
     ("client-transport-security.client-cert-auth", "client-cert-auth"),
     ("client-transport-security.trusted-ca-file", "trusted-ca-file"),
+    ("client-transport-security.crl-file", "client-crl-file"),
     ("client-transport-security.auto-tls", "auto-tls"),
     ("client-transport-security.allowed-hostname", "client-cert-allowed-hostname"),
     ("client-transport-security.allowed-uri", "client-cert-allowed-uri"),
@@ -111,6 +111,7 @@ const NESTED: [(&str, &str); 35] = [
     ("peer-transport-security.client-key-file", "peer-client-key-file"),
     ("peer-transport-security.client-cert-auth", "peer-client-cert-auth"),
     ("peer-transport-security.trusted-ca-file", "peer-trusted-ca-file"),
+    ("peer-transport-security.crl-file", "peer-crl-file"),
     ("peer-transport-security.auto-tls", "peer-auto-tls"),
     ("peer-transport-security.allowed-cn", "peer-cert-allowed-cn"),
     ("peer-transport-security.allowed-hostname", "peer-cert-allowed-hostname"),

@@ -31,6 +31,7 @@ mod keys;
 mod loopback;
 mod overridden;
 mod parse;
+mod protections;
 mod reload;
 mod removed;
 mod restore;

@@ -1,88 +1,126 @@
-//! Warns of security settings in flags and variables that a configuration file overrides.
+//! Finds the security settings that a configuration file leaves without effect: flags and variables
+//! beside it, and keys in the wrong place in it.
 //!
-//! As in etcd, the file wins. A port can thus be less protected than its command line says.
+//! *Invariants.* 1. As in etcd, the file wins. If that loses a protection, the start fails.
+//! 2. No message shows a value.
+
+use serde_json::Value;
 
 use super::Config;
 use super::flags::{FLAGS, Flag, Group, variable};
 use super::keys::key_of;
-use super::parse::Notice;
+use super::parse::{Notice, Refusal};
 use super::removed::REMOVED;
 
-/// A warning for each security setting that would have changed `config`, which is from the file.
-/// `arguments` has the names and values of the flags. The warnings show no values.
-pub(crate) fn security_warnings(
+/// Whether a flag demands certificates, restricts them, or turns on another protection.
+fn is_protection(flag: &Flag) -> bool {
+    let parts = ["client-cert-auth", "trusted-ca-file", "-allowed-", "-crl-", "audit-", "backup-"];
+    parts.iter().any(|part| flag.name.contains(part))
+        || matches!(flag.name, "auth-init-password-file" | "limits")
+}
+
+/// Whether `config` has another value for `flag` than `asked`.
+fn differs(config: &Config, asked: &Config, flag: &Flag) -> bool {
+    config.changed_flags(asked).contains(&flag.name)
+}
+
+/// Whether `config` lacks a protection that `flag` turns on in `asked`.
+fn is_lost(config: &Config, asked: &Config, flag: &Flag) -> bool {
+    let port = config.port(flag.name.starts_with("peer-"));
+    let is_needless = flag.name.ends_with("trusted-ca-file") && !port.has_tls
+        || flag.name.ends_with("client-cert-auth") && port.has_tls && port.has_ca();
+    is_protection(flag)
+        && !is_needless
+        && differs(&Config::default(), asked, flag)
+        && differs(config, asked, flag)
+}
+
+/// The default settings with one flag set. `None` if the value is invalid.
+fn with_value(flag: &Flag, value: &str) -> Option<Config> {
+    let mut asked = Config::default();
+    flag.set(&mut asked, value).ok().map(|()| asked)
+}
+
+/// Compares `config`, which is from the file, with the security settings beside it. Fails if a
+/// protection is lost, and warns of the other differences. `given` is the parsed command line, and
+/// `arguments` has the names and values of its flags.
+pub(crate) fn review_beside(
     config: &Config,
+    given: &Config,
     arguments: &[(&str, &str)],
     environment: &[(String, String)],
-) -> Vec<Notice> {
+) -> Result<Vec<Notice>, Refusal> {
     let current = FLAGS.iter().map(|flag| (flag.name, flag));
     let old = REMOVED.iter().filter_map(|old| Some((old.name, old.replacement()?)));
     let mut warnings = Vec::new();
     for (name, flag) in current.chain(old) {
-        if !matches!(flag.group, Group::Security | Group::Auth) {
-            continue;
-        }
+        let is_reviewed = matches!(flag.group, Group::Security | Group::Auth | Group::Backup);
+        let Some(key) = key_of(flag).filter(|_| is_reviewed) else { continue };
         let (variable, path) = (variable(name), &config.config_file);
         let argument = arguments.iter().rfind(|(given, _)| *given == name);
         let inherited = environment.iter().find(|(given, _)| *given == variable);
-        let (source, value) = match (argument, inherited) {
-            (Some((_, value)), _) => (format!("--{name}"), *value),
-            (None, Some((_, value))) if !value.is_empty() => (variable, value.as_str()),
+        let (source, asked) = match (argument, inherited) {
+            (Some((_, value)), _) if !value.is_empty() => {
+                (format!("--{name}"), Some(given.clone()))
+            }
+            (_, Some((_, value))) if !value.is_empty() => (variable, with_value(flag, value)),
             _ => continue,
         };
-        if has_value(config, flag, value) {
-            continue;
+        let cause = format!("because there is a configuration file; set the key `{key}` in {path}");
+        if asked.as_ref().map_or(is_protection(flag), |asked| is_lost(config, asked, flag)) {
+            let reason = format!("{source} has no effect, {cause}, or remove {source}");
+            return Err(Refusal::Config(reason));
         }
-        let remedy = match key_of(flag) {
-            Some(key) => format!("set the key `{key}` in {path}"),
-            None => format!("a file has no key for it, so replace {path} with flags"),
-        };
-        warnings.push(Notice::Warning(format!(
-            "{source} is ignored, because there is a configuration file; {remedy}"
-        )));
-    }
-    warnings
-}
-
-/// Whether setting `flag` to `value` would leave `config` as it is.
-fn has_value(config: &Config, flag: &Flag, value: &str) -> bool {
-    let mut changed = config.clone();
-    flag.set(&mut changed, value).is_ok() && changed.changed_flags(config).is_empty()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Outcome, from_command_line};
-
-    #[test]
-    fn only_security_settings_that_the_file_changes_are_named() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("c.yml");
-        let text =
-            "client-transport-security: {cert-file: c, key-file: k, client-cert-auth: false}";
-        std::fs::write(&path, text).unwrap();
-        let flags = "--name=a --cert-file=c --key-file other --client-cert-auth --auto-tls=false \
-                     --client-crl-file=r --auth-token=jwt,priv-key=secret --config-file";
-        let mut arguments: Vec<_> = flags.split(' ').map(str::to_owned).collect();
-        arguments.push(path.display().to_string());
-        let environment = [("ETCD_PEER_CLIENT_CERT_AUTH", "true"), ("ETCD_TRUSTED_CA_FILE", "")]
-            .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let Ok(Outcome::Serve(_, notices)) = from_command_line(&arguments, &environment) else {
-            panic!("refused");
-        };
-        let expected = [
-            ("--key-file ", "`client-transport-security.key-file`"),
-            ("--client-cert-auth ", "`client-transport-security.client-cert-auth`"),
-            ("--client-crl-file ", "has no key"),
-            ("ETCD_PEER_CLIENT_CERT_AUTH ", "`peer-transport-security.client-cert-auth`"),
-            ("--auth-token ", "`auth-token`"),
-        ];
-        assert_eq!(notices.len(), 1 + expected.len(), "{notices:?}");
-        for (notice, (source, remedy)) in notices[1..].iter().zip(expected) {
-            let Notice::Warning(line) = notice else { panic!("{notice:?}") };
-            assert!(line.starts_with(source) && line.contains(remedy), "{line}");
-            assert!(!line.contains("secret"), "{line}");
+        if asked.is_none_or(|asked| differs(config, &asked, flag)) {
+            warnings.push(Notice::Warning(format!("{source} is ignored, {cause}")));
         }
     }
+    Ok(warnings)
+}
+
+/// Looks in an unknown key for a protection that `config` lacks. Returns the key that holds it, and
+/// the error.
+pub(crate) fn misplaced(config: &Config, key: &str, value: &Value) -> Option<(String, String)> {
+    let text = match value {
+        Value::Object(entries) => {
+            let inner = |name: &String| format!("{key}.{}", name.to_lowercase());
+            return entries.iter().find_map(|(name, value)| misplaced(config, &inner(name), value));
+        }
+        Value::Array(items) => Vec::from_iter(items.iter().filter_map(Value::as_str)).join(","),
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        other => other.to_string(),
+    };
+    let meant = meant_by(key);
+    let lacks = |flag: &&Flag| with_value(flag, &text).is_none_or(|it| is_lost(config, &it, flag));
+    if text.is_empty() || meant.is_empty() || !meant.iter().all(lacks) {
+        return None;
+    }
+    let place = |key: &str| match key.split_once('.') {
+        Some((section, name)) => format!("`{name}` in the section `{section}`"),
+        None => format!("`{key}` without indentation"),
+    };
+    let places = Vec::from_iter(meant.into_iter().filter_map(key_of).map(place)).join(", or ");
+    Some((key.to_owned(), format!("{key} has no effect in this place; write {places}")))
+}
+
+/// The protections that an unknown key may stand for, by the name of their flag or their key.
+fn meant_by(key: &str) -> Vec<&'static Flag> {
+    let key = key.replace('_', "-");
+    let (section, name) = key.rsplit_once('.').unwrap_or(("", &key));
+    let name = name.trim().trim_start_matches('-').trim_start_matches("etcd-");
+    let is_named = |flag: &&Flag| {
+        let short = key_of(flag).and_then(|key| key.rsplit('.').next());
+        [name, &format!("{section}-{name}"), &format!("peer-{name}")].contains(&flag.name)
+            || short == Some(name)
+    };
+    let mut meant = Vec::from_iter(FLAGS.iter().filter(|it| is_protection(it)).filter(is_named));
+    // A section of another name, such as that of a YAML anchor, may be meant for either port.
+    let is_peer = section.contains("peer");
+    let is_of_port = |flag: &&Flag| flag.name.starts_with("peer-") == is_peer;
+    let names_port = is_peer || section.is_empty() || section.contains("client");
+    if names_port && meant.iter().any(is_of_port) {
+        meant.retain(is_of_port);
+    }
+    meant
 }

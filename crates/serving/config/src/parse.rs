@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::backup::ENCRYPT_TO;
 use super::flags::{Effect, FLAGS, Flag, find, similar, variable};
-use super::overridden::security_warnings;
+use super::overridden::review_beside;
 use super::removed::{Applied, REMOVED, RemovedFlag, find_removed};
 use super::secret::redact;
 use super::value::{Form, parse_bool};
@@ -138,8 +138,10 @@ pub fn from_command_line(
         })
     } else {
         notices.clear();
-        from_file(&config, environment, &mut notices)
-            .inspect(|read| notices.extend(security_warnings(read, &values, environment)))
+        from_file(&config, environment, &mut notices).and_then(|read| {
+            notices.extend(review_beside(&read, &config, &values, environment)?);
+            Ok(read)
+        })
     };
     match super::restore::check_spelling(environment).and(read) {
         Ok(config) => Ok(Outcome::Serve(Box::new(config), notices)),
@@ -158,38 +160,13 @@ fn from_file(
     // The raft timeouts have no key in the file, so etcd takes them from the command line.
     config.raft_read_timeout = given.raft_read_timeout.max(RAFT_TIMEOUT);
     config.raft_write_timeout = given.raft_write_timeout.max(RAFT_TIMEOUT);
-    review_backup_settings(&mut config, given, environment, notices);
+    // The backup's public keys apply unless the file names some.
+    let inherited = environment.iter().find(|(name, _)| *name == variable(ENCRYPT_TO));
+    let inherited = inherited.map(|(_, value)| value.clone());
+    let keys = [config.backup.encrypt_to.take(), given.backup.encrypt_to.clone(), inherited];
+    config.backup.encrypt_to = keys.into_iter().flatten().min_by_key(String::is_empty);
     notices.insert(0, Notice::Loaded { path: given.config_file.clone() });
     Ok(config)
-}
-
-/// Handles the backup's flags and variables beside a configuration file. The public keys apply
-/// unless the file names some. Each other setting is ignored, with a warning if the file lacks it.
-fn review_backup_settings(
-    config: &mut Config,
-    given: &Config,
-    environment: &[(String, String)],
-    notices: &mut Vec<Notice>,
-) {
-    let value_of = |flag: &str| {
-        let wanted = variable(flag);
-        environment.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value.clone())
-    };
-    let keys =
-        [config.backup.encrypt_to.take(), given.backup.encrypt_to.clone(), value_of(ENCRYPT_TO)];
-    config.backup.encrypt_to = keys.into_iter().flatten().min_by_key(String::is_empty);
-    let names = FLAGS.iter().map(|flag| flag.name).filter(|name| name.starts_with("backup-"));
-    for name in names.filter(|name| *name != ENCRYPT_TO && !config.given.contains(name)) {
-        let source = match value_of(name) {
-            _ if given.given.contains(name) => format!("--{name}"),
-            Some(value) if !value.is_empty() => variable(name),
-            _ => continue,
-        };
-        notices.push(Notice::Warning(format!(
-            "{source} is ignored, because there is a configuration file; add the key `{name}` to {}",
-            config.config_file
-        )));
-    }
 }
 
 /// Handles `discovery` and `proxy` where they come from a variable or a file. etcd 3.7 ignores them

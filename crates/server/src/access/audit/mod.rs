@@ -56,14 +56,7 @@ impl Auditor {
             )
         };
         if config.audit_log_path.is_empty() {
-            let set = [
-                ("--audit-policy", !config.audit_policy.is_empty()),
-                ("--audit-strict", config.audit_strict),
-            ];
-            return match set.iter().find(|(_, is_set)| *is_set) {
-                Some((flag, _)) => Err(refuse(flag, "this flag requires --audit-log-path")),
-                None => Ok(None),
-            };
+            return Ok(None);
         }
         let policy = match &*config.audit_policy {
             "" => Policy::default(),

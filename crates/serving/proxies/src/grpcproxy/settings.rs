@@ -109,6 +109,11 @@ impl Settings {
             let text = "selfSignedCertValidity is invalid,it should be greater than 0";
             return Err(text.to_owned());
         }
+        if !tls.crl_file.is_empty() && tls.trusted_ca_file.is_empty() {
+            let text = "--client-crl-file has no effect, because no certificate is demanded; set \
+                        --trusted-ca-file, --cert-file and --key-file";
+            return Err(text.to_owned());
+        }
         let version = |flag: &str, name: &str| {
             Version::parse(name).map_err(|error| format!("{flag} is invalid: {error}"))
         };
@@ -164,6 +169,14 @@ mod tests {
             one.advertise_client_url.clear();
         });
         assert_eq!(unreachable, "invalid advertise-client-url \"\"");
+        let revoking = |ca: &str| {
+            check(&|one| {
+                let tls = &mut one.client_tls;
+                (tls.crl_file, tls.trusted_ca_file) = ("r".to_owned(), ca.to_owned());
+            })
+        };
+        assert!(revoking("").starts_with("--client-crl-file has no effect"));
+        assert_eq!(revoking("a"), "");
         let crossed = check(&|one| {
             let tls = &mut one.client_tls;
             (tls.min_version, tls.max_version) = ("TLS1.3".to_owned(), "TLS1.2".to_owned());

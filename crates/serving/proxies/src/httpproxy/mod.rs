@@ -69,6 +69,7 @@ const DESCRIPTORS_EACH: usize = 2;
 
 /// Runs the proxy until the process receives a termination signal.
 pub fn run(config: &mut Config) -> Result<End, String> {
+    config.check_protections(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
     let ended = runtime.block_on(serve(config));
