@@ -285,7 +285,12 @@ func TestFlagsEnvironment(t *testing.T) {
 				}
 				logged = append(logged, fmt.Sprint(entry["variable-name"], "=", value))
 			case "unrecognized environment variable", "cannot set special environment variable":
-				logged = append(logged, fmt.Sprint(entry["msg"], entry["environment-variable"], entry["key"]))
+				// Only etcd logs the value of an unknown variable.
+				name, value, _ := strings.Cut(fmt.Sprint(entry["environment-variable"]), "=")
+				if kind == harness.Ours && !fixture.RealTwice() && value != "" && value != "***" {
+					t.Errorf("%s is shown as %s", name, value)
+				}
+				logged = append(logged, fmt.Sprint(entry["msg"], name, entry["key"]))
 			}
 		}
 		slices.Sort(logged)

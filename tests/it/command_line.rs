@@ -33,6 +33,14 @@ fn help_and_version_work_as_commands() {
 }
 
 #[test]
+fn the_value_of_an_unknown_variable_is_not_logged() {
+    let mut command = quorate(&["ctl", "get", "k", "--cacert=/nosuch"]);
+    let output = command.env("ETCDCTL_PASS", "opensesame").output().unwrap();
+    let log = String::from_utf8(output.stderr).unwrap();
+    assert!(log.contains("ETCDCTL_PASS=***") && !log.contains("opensesame"), "{log}");
+}
+
+#[test]
 fn usage_lines_name_the_command_as_it_was_called() {
     let directory = tempdir().unwrap();
     let link = directory.path().join("etcdctl");

@@ -167,6 +167,9 @@ var (
 var PieceEnds = regexp.MustCompile(`[\[\]{},"= ]+`)
 
 // logMoment matches the fields of a log line that depend on the time or the implementation.
+// unknownValue matches the value of an unknown variable, which only etcdctl logs.
+var unknownValue = regexp.MustCompile(`("environment-variable":"\w+=)[^"]+`)
+
 var logMoment = regexp.MustCompile(`"(ts|caller)":"[^"]*",|,"stacktrace":"[^"]*"`)
 
 // masks replace the values that differ between two correct runs.
@@ -204,7 +207,7 @@ func (s *Shell) Mask(text string) string {
 		if !strings.HasPrefix(line, `{"level":`) { // the client library's log is not compared
 			kept = append(kept, line)
 		} else if strings.Contains(line, "environment variable") {
-			kept = append(kept, logMoment.ReplaceAllString(line, ""))
+			kept = append(kept, logMoment.ReplaceAllString(unknownValue.ReplaceAllString(line, "${1}***"), ""))
 		}
 	}
 	kept = slices.DeleteFunc(kept, func(line string) bool {

@@ -12,7 +12,7 @@ use super::backup::ENCRYPT_TO;
 use super::flags::{Effect, FLAGS, Flag, find, similar, variable};
 use super::overridden::review_beside;
 use super::removed::{Applied, REMOVED, RemovedFlag, find_removed};
-use super::secret::redact;
+use super::secret::{HIDDEN, redact};
 use super::value::{Form, parse_bool};
 use super::{Config, ProxyMode, RAFT_TIMEOUT};
 
@@ -36,7 +36,8 @@ pub enum Notice {
         name: String,
         value: String,
     },
-    /// An unknown `ETCD_*` variable, as `NAME=value`. A secret value is hidden.
+    /// An unknown `ETCD_*` variable, as `NAME=***`, or as `NAME=` if it is empty. Its value may be
+    /// the password of a wrapper script.
     Unrecognized(String),
     Special {
         name: String,
@@ -373,7 +374,8 @@ fn read_environment(
             return Err(Refusal::Shadowed(name.clone()));
         }
         let Some(flag) = name.strip_prefix("ETCD_") else { continue };
-        notices.push(Notice::Unrecognized(format!("{name}={}", redact(name, value))));
+        let shown = if value.is_empty() { "" } else { HIDDEN };
+        notices.push(Notice::Unrecognized(format!("{name}={shown}")));
         if let Some(meant) = similar(flag).map(variable).filter(|meant| meant != name) {
             let line = format!("{name} is unknown; did you mean {meant}?");
             notices.push(Notice::Misspelled { name: name.clone(), line });

@@ -1,7 +1,7 @@
 //! Hides passwords and other secrets when flags and environment variables are logged.
 
 /// The placeholder that is logged instead of a secret.
-const HIDDEN: &str = "***";
+pub(crate) const HIDDEN: &str = "***";
 
 /// A setting is secret if its name contains one of these words.
 const SECRET_WORDS: [&str; 3] = ["PASSWORD", "SECRET", "TOKEN"];

@@ -458,7 +458,7 @@ fn the_environment_is_read_and_logged() {
         notices,
         [
             Notice::Used { name: "ETCD_SNAPSHOT_COUNT".to_owned(), value: "7".to_owned() },
-            Notice::Unrecognized("ETCD_FOO=1".to_owned()),
+            Notice::Unrecognized("ETCD_FOO=***".to_owned()),
             // An empty variable counts as unset, but etcd still logs it as unrecognized.
             Notice::Unrecognized("ETCD_DATA_DIR=".to_owned()),
         ]
@@ -584,6 +584,7 @@ fn secrets_of_the_environment_are_not_logged() {
         ("ETCD_DISCOVERY_PASSWORD", "pw"),
         ("ETCD_DISCOVERY_USER", "root:pw"),
         ("ETCD_ROOT_PASSWORD", "pw"),
+        ("ETCD_USER", "root:pw"),
         ("ETCD_INITIAL_CLUSTER_TOKEN", "shown"),
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -226,8 +226,8 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
             return Err(Failure { code: failure::ERROR, text });
         }
         if name.starts_with("ETCDCTL_") {
-            let value = value.to_string_lossy();
-            let setting = format!("{name}={}", without_secret(&name, &value));
+            // The value may be the password of a wrapper script.
+            let setting = format!("{name}={}", if value.is_empty() { "" } else { HIDDEN });
             log("warn", "unrecognized environment variable", &[("environment-variable", &setting)]);
         }
     }
