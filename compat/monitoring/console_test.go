@@ -174,7 +174,7 @@ func TestConsoleFollowsMemberFlags(t *testing.T) {
 	// Without a list, only a browser needs a known name. It learns that when it opens the page.
 	c.base = harness.Launch(t, harness.Ours, "--enable-console").ClientURL()
 	c.send("GET", "/console/", "", "Host: other.example").expect(t, 200)
-	c.send("GET", "/console/", "", "Host: other.example", "Accept: text/html").expect(t, 421, "*,other.example")
+	c.send("GET", "/console/", "", "Host: other.example", "Accept-Language: en").expect(t, 421, "*,other.example")
 	c.post("/console/v3/kv/range", consoleKey, "Host: other.example", "Origin: http://other.example").expect(t, 421)
 }
 

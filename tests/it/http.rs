@@ -89,6 +89,19 @@ fn a_page_of_another_origin_gets_nothing() {
         assert_eq!(status, 403, "{method} {target}");
         assert!(!head.contains("access-control"), "{head}");
     }
+    // The page has pointed its own name at the member.
+    for (target, headers, status) in [
+        ("/v2/keys/", "Accept-Language: en\r\n", "421"),
+        ("/v2/members", "", "200"),
+        ("/v2/members", "Accept-Language: *\r\nSec-Fetch-Mode: cors\r\n", "200"),
+        ("/version", "Accept-Language: en\r\n", "200"),
+    ] {
+        let mut stream = TcpStream::connect(&server.client).unwrap();
+        write!(stream, "GET {target} HTTP/1.1\r\nHost: app.example\r\n{headers}\r\n").unwrap();
+        let mut start = [0; 12];
+        stream.read_exact(&mut start).unwrap();
+        assert!(start.ends_with(status.as_bytes()), "{target} {headers}: {start:?}");
+    }
     let (status, _, body) = request(&server.client, "POST", "/v3/lease/leases", "");
     assert!(status == 200 && !body.contains("\"ID\""), "{body}");
 }

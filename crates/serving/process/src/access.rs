@@ -53,17 +53,21 @@ impl Access {
     }
 
     /// Returns an error response if the host name of a request without TLS is not allowed. This
-    /// prevents DNS rebinding. `opens_page` counts the request as a browser's without an `Origin`.
+    /// prevents DNS rebinding. `guards_get` extends the check to a browser's GET.
     pub fn refuse_host<B>(
         &self,
         request: &Request<B>,
-        opens_page: bool,
+        guards_get: bool,
         client: RemoteAddress,
     ) -> Option<Response<Body>> {
         let given = header_text(request.headers(), header::HOST).or(request.uri().host());
         let given = given.unwrap_or_default();
         let host = net::url::split_host_port(given).map_or(given, |(host, _)| host);
-        let is_browser = opens_page || request.headers().contains_key(header::ORIGIN);
+        let has = |name: &str| request.headers().contains_key(name);
+        // A GET under the page's own name has no origin, but no page can remove the language.
+        // Node's `fetch` sends a language too, and a mode, which browsers withhold without TLS.
+        let is_browser =
+            has("origin") || guards_get && has("accept-language") && !has("sec-fetch-mode");
         let is_open = self.hosts.is_empty() || self.hosts.contains(ALL);
         if self.hosts.contains(host) && host != ALL || is_open && (!is_browser || self.is_own(host))
         {

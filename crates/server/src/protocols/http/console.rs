@@ -27,12 +27,8 @@ pub(super) fn serves(path: &str) -> bool {
 
 /// Whether a browser has opened an unknown path, as it does behind a proxy with a wrong setting.
 pub(super) fn is_missed(request: &HeaderMap, status: StatusCode) -> bool {
-    status == StatusCode::NOT_FOUND && wants_page(request)
-}
-
-/// Whether a browser asks for a page to show.
-pub(super) fn wants_page(request: &HeaderMap) -> bool {
-    header_items(request, header::ACCEPT).any(|kind| kind == "text/html")
+    status == StatusCode::NOT_FOUND
+        && header_items(request, header::ACCEPT).any(|kind| kind == "text/html")
 }
 
 /// Serves a request for which [`serves`] is true.

@@ -54,11 +54,11 @@ pub(crate) async fn serve(
     }
     let client = *origin.address();
     let app = pipeline.options().console.filter(|_| console::serves(request.uri().path()));
-    // The console's page is refused too, because its scripts could not load to show the reason.
-    let opens_page = app.is_some() && console::wants_page(request.headers());
+    // A GET reads v2 keys. It also opens the console, which could not load to show the error.
+    let guards_get = app.is_some() || v2::serves(&path.bytes);
     // The host whitelist applies only without TLS. With TLS, the certificate proves the host name.
     if request.extensions().get::<net::RemoteIdentity>().is_none()
-        && let Some(refusal) = access.refuse_host(&request, opens_page, client)
+        && let Some(refusal) = access.refuse_host(&request, guards_get, client)
     {
         return refusal;
     }

@@ -248,7 +248,8 @@ impl Proxy {
             *refusal.status_mut() = StatusCode::NOT_IMPLEMENTED;
             return own(refusal);
         }
-        let by_host = if is_tls { None } else { self.access.refuse_host(&request, false, peer) };
+        let is_v2 = String::from_utf8_lossy(&path.bytes).trim_start_matches('/').starts_with("v2");
+        let by_host = if is_tls { None } else { self.access.refuse_host(&request, is_v2, peer) };
         if let Some(refusal) = by_host.or_else(|| self.access.refuse_origin(&request, peer)) {
             return own(refusal);
         }
