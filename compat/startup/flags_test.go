@@ -506,6 +506,9 @@ func compareStarts(t testing.TB, pair [2]*harness.Member) {
 			continue
 		}
 		compared++
+		if name == "cors" && etcd == `["*"]` && !fixture.RealTwice() {
+			etcd = "[]" // by default, Quorate serves no page of another origin
+		}
 		if etcd != ours {
 			t.Errorf("%s: etcd %s, ours %s", name, etcd, ours)
 		}
