@@ -53,20 +53,19 @@ const FUZZ_SECONDS: &str = "1";
 /// How long the cluster simulation runs.
 const SIM_TIME: &str = "25s";
 
-/// Builds `target/release/sim`. With the package `quorate`, cargo reuses the dependencies of the
-/// release build.
-pub(crate) const BUILD_SIMULATOR: &[&str] =
-    &["cargo", "build", "--release", "--bin=sim", "-p=quorate", "-p=sim", "--features=sim/mutants"];
-
-/// Builds `target/release/search`, on the same dependencies.
-pub(crate) const BUILD_SEARCH: &[&str] = &[
+/// Builds `target/release/sim` and `search` with their deliberate bugs, which are off by default.
+/// In one call, they share the optimized core. With the package `quorate`, cargo reuses the
+/// dependencies of the release build.
+pub(crate) const BUILD_CHECKERS: &[&str] = &[
     "cargo",
     "build",
     "--release",
+    "--bin=sim",
     "--bin=search",
     "-p=quorate",
+    "-p=sim",
     "-p=search",
-    "--features=search/mutants",
+    "--features=sim/mutants,search/mutants",
 ];
 
 /// The cargo arguments for the store build in which tests control the order of locks.
@@ -76,7 +75,7 @@ const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "inte
 /// `cargo xtask lint` they cover all steps.
 const PARTS: [(&str, &[&str]); 3] = [
     ("source", &["source"]),
-    ("rust", &["build", "test", "fuzz", "sockets", "sim", "search", "count"]),
+    ("rust", &["build", "test", "sockets", "sim", "search", "count"]),
     (
         "etcd",
         &["npm", "install", "build", "compat", "suites", "examples", "web", "package", "chart"],
@@ -98,13 +97,12 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
     if includes("compat") && crate::tools::missing(&["go"]).is_none() {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 17] = [
+    let steps: [Step<'_>; 16] = [
         ("source", &lint::check_source),
         ("npm", &|root| web::prepare(root, &web_builds)),
         ("install", &examples::install),
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
-        ("fuzz", &fuzz),
         ("sockets", &fuzz_sockets),
         ("sim", &|root| sim(root, &release_builds)),
         ("search", &search),
@@ -222,20 +220,14 @@ fn tree(root: &Path, words: &[&str]) -> Result<BTreeSet<String>> {
 /// Runs the Rust tests, and starts the release builds of later steps beside them.
 fn test(root: &Path, release_builds: &Background) -> Result<Outcome> {
     // Cargo runs one build at a time. The first job makes sure that the tests are built first.
-    let mut jobs = vec![test_build::cargo(root, "test", &["--no-run"])?, build_simulator()];
-    jobs.push(Job::cargo(&BUILD_SEARCH[1..]));
+    let mut jobs =
+        vec![test_build::cargo(root, "test", &["--no-run"])?, Job::cargo(&BUILD_CHECKERS[1..])];
     if count::obstacle(root)?.is_none() {
         jobs.push(count::build());
     }
     release_builds.start(root.to_owned(), jobs)?;
-    Ok(Outcome::Done(test_build::cargo(root, "test", &[])?.run(root)?))
-}
-
-/// Runs the fuzz tests that the previous step built, for longer.
-fn fuzz(root: &Path) -> Result<Outcome> {
-    let words = ["fuzz::", "--", "--nocapture", "--test-threads=2"];
-    let job = test_build::cargo(root, "test", &words)?.env("FUZZ_SECONDS", FUZZ_SECONDS);
-    Ok(Outcome::Done(job.run(root)?))
+    let tests = test_build::cargo(root, "test", &[])?.env("FUZZ_SECONDS", FUZZ_SECONDS);
+    Ok(Outcome::Done(tests.run(root)?))
 }
 
 /// The targets of `cargo xtask fuzz`, without its instrumented build.
@@ -247,11 +239,6 @@ fn fuzz_sockets(root: &Path) -> Result<Outcome> {
         ));
     }
     Ok(Outcome::Done(crate::fuzz::replay(root)?))
-}
-
-/// The job that builds the simulator with its deliberate bugs, which are off by default.
-fn build_simulator() -> Job {
-    Job::cargo(&BUILD_SIMULATOR[1..])
 }
 
 /// Tests thread interleavings, which the single-threaded simulator cannot. Then runs random

@@ -67,7 +67,7 @@ const fn failing(
 
 const BUILD: Line = line(".", &[], &["cargo", "build", "--release"]);
 
-const SIMULATOR: Line = line(".", &[], crate::ci::BUILD_SIMULATOR);
+const CHECKERS: Line = line(".", &[], crate::ci::BUILD_CHECKERS);
 
 /// Makes the files of a release from the libraries of [`BUILD`].
 const PACKAGE: Line = line(".", &[], &["cargo", "xtask", "release", "--relink", "--fast"]);
@@ -629,7 +629,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 once a majority has recovered. The same holds for the scripted scenarios, which \
                 reproduce known bugs of etcd and Quorate.",
         commands: &[
-            SIMULATOR,
+            CHECKERS,
             sim!("scenario", "all"),
             sim!("--seeds", "SEED+20000/300", "-j", "2"),
         ],
@@ -640,41 +640,41 @@ pub(super) const PROOFS: &[Proof] = &[
                 and lose disks for good, no acknowledged write is lost, no second cluster forms, \
                 and no member ID is used twice. Whenever a quorum of disks survives, the cluster \
                 returns to full strength without an operator.",
-        commands: &[SIMULATOR, sim!("--auto-join", "--seeds", "SEED+10000/200", "-j", "2")],
+        commands: &[CHECKERS, sim!("--auto-join", "--seeds", "SEED+10000/200", "-j", "2")],
     },
     Proof {
         name: "backup-sim",
         claim: "In 2,000 simulated clusters with jumping clocks and a backup to a store that \
                 fails, the backup catches up, and restores to random moments equal the true \
                 state. After damage to an object, a restore is right or reports the damage.",
-        commands: &[SIMULATOR, sim!("--backup", "--seeds", "SEED+2000/40", "-j", "2")],
+        commands: &[CHECKERS, sim!("--backup", "--seeds", "SEED+2000/40", "-j", "2")],
     },
     Proof {
         name: "restore-sim",
         claim: "In 2,000 simulated clusters that start with --restore-from, with crashes and \
                 partitions at every step, no member founds with other data, and all end with the \
                 snapshot's keys and every acknowledged write.",
-        commands: &[SIMULATOR, sim!("--restore", "--seeds", "SEED+2000/100", "-j", "2")],
+        commands: &[CHECKERS, sim!("--restore", "--seeds", "SEED+2000/100", "-j", "2")],
     },
     Proof {
         name: "backlog-sim",
         claim: "In 2,000 simulated clusters with slow links, small bounds and writes that never \
                 pause, every member catches up, and every backlog stays bounded.",
-        commands: &[SIMULATOR, sim!("--backlog", "--seeds", "SEED+2000/16", "-j", "2")],
+        commands: &[CHECKERS, sim!("--backlog", "--seeds", "SEED+2000/16", "-j", "2")],
     },
     Proof {
         name: "mutants",
         claim: "The simulator's checkers find every deliberate bug within a bounded number of \
                 runs. Each bug is built into the product behind a switch that exists only in the \
                 simulator.",
-        commands: &[SIMULATOR, sim!("mutants", "-j", "2")],
+        commands: &[CHECKERS, sim!("mutants", "-j", "2")],
     },
     Proof {
         name: "exhaustive",
         claim: "In each small world, no order of events within the stated bounds breaks a check, \
                 and the search of that world finds its deliberate bugs.",
         commands: &[
-            line(".", &[], crate::ci::BUILD_SEARCH),
+            CHECKERS,
             line(".", &[], &["target/release/search", "quick"]),
             line(".", &[], &["target/release/search", "mutants"]),
             line(".", &[], &["target/release/search", "full"]),
