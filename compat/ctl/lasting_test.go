@@ -70,14 +70,14 @@ orphan=$( (trap '' TERM; exec setsid sleep 600 >&2) & echo $!)
 echo $$ $orphan
 for _ in $(seq 600); do sleep 1 & wait; done`
 
-// TestCtlLockStopsItsProgram checks each event at which --stop-on-loss ends a program with all its children.
+// TestCtlLockStopsItsProgram checks each event at which lock ends a program with all its children.
 func TestCtlLockStopsItsProgram(t *testing.T) {
 	harness.Parallel(t)
 	m := harness.Launch(t, harness.Ours)
 	client := fixture.Client(t, m)
 	guarded := func(t *testing.T, endpoint, ttl, script string) *held {
 		harness.Parallel(t)
-		return startCtl(t, endpoint, "lock", t.Name(), "--ttl", ttl, "--stop-on-loss", "--", "sh", "-c", script)
+		return startCtl(t, endpoint, "lock", t.Name(), "--ttl", ttl, "--", "sh", "-c", script)
 	}
 	exits := func(t *testing.T, h *held, wantedCode int, wantedEnd string) {
 		t.Helper()
@@ -101,6 +101,14 @@ func TestCtlLockStopsItsProgram(t *testing.T) {
 			t.Errorf("the program prints %q", line)
 		}
 		exits(t, first, 5, stopped)
+	})
+	t.Run("the program answers SIGTERM with code 0", func(t *testing.T) {
+		g := openGate(t, m)
+		h := guarded(t, g.endpoint, "6", `trap 'exit 0' TERM; (trap '' TERM; echo in; exec sleep 600) & wait`)
+		h.line()
+		g.Lock()
+		defer g.Unlock()
+		exits(t, h, 5, stopped)
 	})
 	t.Run("revoked lease", func(t *testing.T) {
 		h := guarded(t, m.Endpoint(), "600", stubborn)
@@ -138,15 +146,15 @@ func TestCtlLockStopsItsProgram(t *testing.T) {
 		harness.Need(t, "tmux")
 		harness.Parallel(t)
 		line := fixture.OwnTools(t).Ours + " ctl --endpoints=" + m.Endpoint() +
-			` lock terminal --stop-on-loss -- sh -c 'echo name:; read name </dev/tty; echo hello $name'`
+			` lock terminal -- sh -c 'echo name:; read name </dev/tty; echo hello $name'`
 		if screen := onTerminal(t, 80, line, [2]string{"name:", "you Enter"}); !strings.Contains(screen, "hello you\n[exit 0]") {
 			t.Error(screen)
 		}
 	})
 }
 
-// TestCtlLockWarnsAndContinues checks that a program without --stop-on-loss gets its key's create revision, and that the
-// loss of its lock causes a warning but changes neither the program nor the exit code.
+// TestCtlLockWarnsAndContinues checks that a program with --stop-on-loss=false gets its key's create revision, and that
+// the loss of its lock causes a warning but changes neither the program nor the exit code.
 func TestCtlLockWarnsAndContinues(t *testing.T) {
 	harness.Parallel(t)
 	m := harness.Launch(t, harness.Ours)
@@ -154,7 +162,7 @@ func TestCtlLockWarnsAndContinues(t *testing.T) {
 	fixture.MustPut(t, client, "l/holder", "")
 	log := filepath.Join(t.TempDir(), "log")
 	h := startLine(t, []string{"sh", "-c", `exec "$@" 2>` + log, "-", fixture.OwnTools(t).Ours, "ctl", "--endpoints", m.Endpoint(),
-		"lock", "l", "--", "sh", "-c", "echo $ETCD_LOCK_CREATE_REV; while [ -e " + log + " ] && ! grep -q 'lock is lost' " + log + "; do sleep 0.1; done"})
+		"lock", "l", "--stop-on-loss=false", "--", "sh", "-c", "echo $ETCD_LOCK_CREATE_REV; while [ -e " + log + " ] && ! grep -q 'lock is lost' " + log + "; do sleep 0.1; done"})
 	expect.Eventually(t, "the command has queued", func() bool { return fixture.CountKeys(client, "l/") == 2 })
 	expect.ResultOf(client.Delete(t.Context(), "l/holder"))(t)
 	own := fixture.MustGet(t, client, "l/").Kvs[0]
@@ -191,7 +199,7 @@ func TestCtlWaiterOutlastsAnOutage(t *testing.T) {
 	m := c.Members[0]
 	client := fixture.Client(t, m)
 	fixture.MustPut(t, client, "l/holder", "")
-	h := startCtl(t, m.Endpoint(), "lock", "l", "--ttl=10", "--stop-on-loss", "--", "echo", "ran")
+	h := startCtl(t, m.Endpoint(), "lock", "l", "--ttl=10", "--", "echo", "ran")
 	expect.Eventually(t, "the command has queued", func() bool { return fixture.CountKeys(client, "l/") == 2 })
 	harness.MustStop(t, m)
 	time.Sleep(11 * time.Second)

@@ -175,6 +175,42 @@ func TestCtlLockOutlastsLeftovers(t *testing.T) {
 	})
 }
 
+// TestCtlLockSparesADaemon checks the defaults with a program: the TTL, and that only a failure ends its leftovers.
+func TestCtlLockSparesADaemon(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours)
+	client := fixture.Client(t, m)
+	ttl := fixture.OwnTools(t).Ours + " ctl --endpoints=" + m.Endpoint() + " lease timetolive ${ETCD_LOCK_KEY#*/}"
+	for code, survives := range map[int]bool{0: true, 7: false} {
+		h := startCtl(t, m.Endpoint(), "lock", "l", "--", "sh", "-c", fmt.Sprint(ttl, "; sleep 600 >/dev/null 2>&1 & echo $!; exit ", code))
+		h.says("granted with TTL(30s)")
+		daemon := expect.ResultOf(strconv.Atoi(h.line()))(t)
+		h.exits(code)
+		// A killed process that nobody has collected has no command line.
+		if line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", daemon)); (len(line) > 0) != survives {
+			t.Errorf("after exit code %d, the daemon's command line is %q", code, line)
+		}
+		if survives {
+			_ = syscall.Kill(daemon, syscall.SIGKILL)
+		}
+		if n := fixture.CountKeys(client, "l/"); n != 0 {
+			t.Errorf("%d keys are left", n)
+		}
+	}
+}
+
+// TestCtlLockNeedsNoProc stops a program where neither /proc nor the witness exists, as in a chroot.
+func TestCtlLockNeedsNoProc(t *testing.T) {
+	harness.NeedRoot(t)
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours)
+	h := startLine(t, []string{"unshare", "--mount", "sh", "-c", `mount -t tmpfs none /proc && PATH=/nowhere exec "$@"`, "-",
+		fixture.OwnTools(t).Ours, "ctl", "--endpoints", m.Endpoint(), "lock", "l", "--", "/bin/sh", "-c", "echo in; exec /bin/sleep 600"})
+	h.says("in")
+	expect.ResultOf(fixture.Client(t, m).Delete(t.Context(), "l/", clientv3.WithPrefix()))(t)
+	h.exits(5)
+}
+
 // TestCtlLockGivesUp checks that --wait tells a taken lock from a silent cluster, and runs the program after neither.
 func TestCtlLockGivesUp(t *testing.T) {
 	harness.Parallel(t)
@@ -213,7 +249,7 @@ func TestCtlLockGivesUp(t *testing.T) {
 	waiter.says("ran")
 	waiter.exits(0)
 
-	running := startCtl(t, g.endpoint, "lock", "other", "--ttl=600", "--wait=0", "--command-timeout=3s", "--",
+	running := startCtl(t, g.endpoint, "lock", "other", "--ttl=600", "--wait=0", "--command-timeout=3s", "--stop-on-loss=false", "--",
 		"sh", "-c", `trap 'kill $!; exit 0' USR1; sleep 600 & echo $$; wait`)
 	program := expect.ResultOf(strconv.Atoi(running.line()))(t)
 	fixture.MustPut(t, client, "l/holder", "")

@@ -50,7 +50,7 @@ func TestCtlSignals(t *testing.T) {
 	}{
 		{[]string{"lock", "l", "--ttl", "600"}, "l/", 1},
 		{[]string{"elect", "e", "one"}, "e/", 1},
-		{[]string{"lock", "x", "--ttl", "600", "--", "sh", "-c", "echo in; sleep 3"}, "x/", 1},
+		{[]string{"lock", "x", "--ttl", "600", "--stop-on-loss=false", "--", "sh", "-c", "echo in; sleep 3"}, "x/", 1},
 	} {
 		holder := startTool(t, ours, m, test.args...)
 		for range test.lines {

@@ -21,6 +21,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use tokio::time::timeout;
 
+use self::guard::Leftovers;
 use self::patience::Patience;
 use super::global;
 use super::print::Output;
@@ -29,7 +30,13 @@ use super::session::{
 };
 
 const STOP_ON_LOSS: Flag =
-    Flag::bool("stop-on-loss", "Stop the program before the lock can pass to another holder");
+    Flag::bool("stop-on-loss", "Stop the program before the lock can pass to another holder")
+        .or("true");
+const TTL: Flag =
+    Flag::int("ttl", "Seconds until the lock is freed if this process dies; 30 with a program")
+        .or("10");
+/// The default TTL with a program, which an outage of up to 40 % of it does not stop.
+const PROGRAM_TTL_SECONDS: i64 = 30;
 
 /// The error when the lease expires while the lock is held.
 const EXPIRED: &str = "session expired";
@@ -44,38 +51,38 @@ pub(crate) static LOCK: Command = Command {
            The program gets the variables ETCD_LOCK_KEY, ETCD_LOCK_REV and ETCD_LOCK_CREATE_REV,\n\
            and its exit code is passed on. Fence its writes with the create revision. Without a\n\
            program, the lock is held until the command is interrupted or its lease is lost.\n\n\
-           If the lock is lost, the program keeps running after a warning. With --stop-on-loss,\n\
-           the program and its children get SIGTERM and then SIGKILL before the lease can\n\
-           expire, and the exit code is 5. They also get a SIGTERM that this command receives,\n\
-           and are killed if this command is killed.\n\n\
+           If the lock is lost, the program and its children get SIGTERM and then SIGKILL before\n\
+           the lease can expire, and the exit code is 5. They also get a SIGTERM that this\n\
+           command receives, and are killed if this command is killed. Processes that a\n\
+           successful program leaves behind are stopped only if you pass --stop-on-loss.\n\
+           With --stop-on-loss=false, a lost lock causes only a warning.\n\n\
            With --wait, --command-timeout limits each step that waits only for the cluster.",
-    example: "{tool} lock migration --stop-on-loss -- ./migrate.sh --all",
+    example: "{tool} lock migration -- ./migrate.sh --all",
     group: Group::Concurrency,
-    flags: &[
-        Flag::int("ttl", "Seconds until the lock is freed if this process dies").or("10"),
-        STOP_ON_LOSS,
-        patience::WAIT,
-        patience::CONFLICT_EXIT_CODE,
-        guard::FLAG,
-    ],
+    flags: &[TTL, STOP_ON_LOSS, patience::WAIT, patience::CONFLICT_EXIT_CODE, guard::FLAG],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
     if call.values.bool(guard::FLAG.name) {
-        return guard::run(&call.args).await;
+        return guard::run(&call.args, Leftovers::of(call)).await;
     }
     let Some(name) = call.args.first().cloned() else {
         return Err(bad_args("lock takes a lock name argument and an optional command to execute"));
     };
     let settings = global::settings(call)?;
-    let (has_program, stops) = (call.args.len() > 1, call.values.bool(STOP_ON_LOSS.name));
-    if stops && !has_program {
+    let has_program = call.args.len() > 1;
+    let stops = has_program && call.values.bool(STOP_ON_LOSS.name);
+    if Leftovers::of(call) == Leftovers::Stop && !has_program {
         return Err(bad_args("--stop-on-loss needs a program; name it after the lock and --"));
     }
     let patience = Patience::new(call, settings.command_timeout)?;
-    let ttl = time_to_live(call.values.int("ttl"));
+    let ttl = if has_program && !call.values.changed(TTL.name) {
+        PROGRAM_TTL_SECONDS
+    } else {
+        time_to_live(call.values.int(TTL.name))
+    };
     let session = patience.bound(Session::open(&settings, &name, ttl)).await?;
     let mut interrupts = Interrupts::new()?;
     let turn = session.queue(&mut interrupts, EXPIRED_IN_QUEUE, acquire(&session, &patience)).await;
@@ -117,10 +124,12 @@ fn time_to_live(given: i64) -> i64 {
 /// Holds the lock while the program runs or until a signal arrives. The caller must release the
 /// lock, even after an error.
 async fn hold(call: &Call, session: &Session, held: Held, interrupts: &mut Interrupts) -> Outcome {
-    if call.values.bool(STOP_ON_LOSS.name) {
-        return program::run_guarded(&call.args[1..], session, held, interrupts).await;
-    } else if call.args.len() > 1 {
-        return program::run(&call.args[1..], session, held, interrupts).await;
+    if let words @ [_, ..] = &call.args[1..] {
+        return if call.values.bool(STOP_ON_LOSS.name) {
+            program::run_guarded(words, Leftovers::of(call), session, held, interrupts).await
+        } else {
+            program::run(words, session, held, interrupts).await
+        };
     }
     let mut response = session.unless_stopped(interrupts, EXPIRED, session.read()).await?;
     response.kvs.truncate(1);

@@ -5,7 +5,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use cli::output::report;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait, waitpid};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
@@ -56,6 +56,19 @@ impl Family {
         false
     }
 
+    /// Whether the program has exited with code 0.
+    pub(super) fn has_succeeded(&self) -> bool {
+        self.exit.is_some_and(|(status, _)| status.success())
+    }
+
+    /// Ends and collects the witness, and leaves all other descendants running.
+    pub(super) fn release(self) {
+        if let Some(witness) = self.witness {
+            signal_each(vec![witness], Signal::KILL);
+            let _collected = waitpid(Some(witness), WaitOptions::empty());
+        }
+    }
+
     /// Lists all descendants, or only the program if the system does not list them.
     pub(super) fn members(&self) -> Vec<Pid> {
         let mut all = platform::descendants().unwrap_or_else(|_| Vec::from_iter(self.program));
@@ -89,6 +102,14 @@ impl Family {
         for warning in self.warnings.drain(..) {
             let _unwritten = warning.await;
         }
+    }
+}
+
+/// Makes this process the parent of its orphaned descendants, where the system allows that. It
+/// would wait in vain for orphans that it cannot list, so it does not adopt those.
+pub(super) fn adopt_orphans() {
+    if platform::descendants().is_ok() {
+        let _refused = platform::adopt_orphans();
     }
 }
 

@@ -6,11 +6,12 @@
 //!              closed: send SIGKILL to all       (the kernel closes it if ctl dies)
 //! ```
 //!
-//! *Invariants.* The guard adopts orphans, and exits only when it has no descendant left. The
-//! program stays in the process group of `ctl`, so that it can use the terminal.
+//! *Invariants.* The guard adopts orphans, and exits only when it has no descendant left, or when
+//! [`Leftovers::Spare`] applies. The program stays in the process group of `ctl`, so that it can
+//! use the terminal.
 //!
-//! *Absent.* A process group for the program, which `timeout` and daemons would leave. Other
-//! systems than Linux list no descendants, so only the program itself is stopped there.
+//! *Absent.* A process group for the program, which `timeout` and daemons would leave. Only
+//! Linux's `/proc` lists descendants. Without it, only the program itself is stopped.
 
 use std::cell::RefCell;
 use std::ffi::OsStr;
@@ -22,7 +23,7 @@ use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use cli::child::{self, exit_reason, start_reason};
-use cli::command::Arg;
+use cli::command::{Arg, Call};
 use cli::failure::{Failure, Outcome, fail};
 use cli::flag::{Flag, HIDDEN};
 use cli::signals::{SignalKind, signal};
@@ -31,9 +32,9 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep_until};
 
-use super::family::{Family, signal_each};
-use super::program;
+use super::family::{Family, adopt_orphans, signal_each};
 use super::stop::{self, Reached};
+use super::{STOP_ON_LOSS, program};
 
 /// How long the processes that the program leaves behind may run before they get SIGTERM.
 const LEFTOVER_GRACE: Duration = Duration::from_secs(10);
@@ -54,6 +55,23 @@ pub(super) enum Notice {
     CtlTerminated,
 }
 
+/// What happens to the processes that a program leaves behind when it succeeds under its lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Leftovers {
+    /// They keep running, as with etcdctl, so that the program can start a daemon.
+    Spare,
+    /// They are stopped before the lock is released, as after a failure.
+    Stop,
+}
+
+impl Leftovers {
+    /// Only an explicit `--stop-on-loss` stops them.
+    pub(super) fn of(call: &Call) -> Leftovers {
+        let name = STOP_ON_LOSS.name;
+        if call.values.changed(name) && call.values.bool(name) { Self::Stop } else { Self::Spare }
+    }
+}
+
 /// The hidden flag that makes `lock` act as the guard.
 pub(super) const FLAG: Flag = Flag::bool("guard", HIDDEN);
 
@@ -64,7 +82,7 @@ impl Guard {
     /// Starts the result of [`command`].
     pub(super) fn start(mut command: Command) -> Outcome<(Guard, Child)> {
         // If the guard is killed, `outcome` finds the program among this process's descendants.
-        platform::adopt_orphans().map_err(not_started)?;
+        adopt_orphans();
         let mut child = command.stdin(Stdio::piped()).spawn().map_err(not_started)?;
         Ok((Guard(RefCell::new(child.stdin.take())), child))
     }
@@ -83,18 +101,20 @@ impl Guard {
 }
 
 /// Prepares a guard for the program and arguments in `words`.
-pub(super) fn command(words: &[Arg]) -> Outcome<Command> {
-    let own = platform::own_executable().map_err(not_started)?;
-    let mut command = Command::new(own);
+pub(super) fn command(words: &[Arg], leftovers: Leftovers) -> Command {
+    // A chroot may have no `/proc`. The name by which the shell found this program still works.
+    let called = |_| std::env::args_os().next().unwrap_or_default().into();
+    let mut command = Command::new(platform::own_executable().unwrap_or_else(called));
     // This name selects `ctl`, whatever the file is called. The flag comes first, so that a search
     // for "ctl lock" among the processes does not find the guard.
-    command.arg0("etcdctl").args(["--guard=true", "lock", "--"]);
-    command.args(words.iter().map(|word| OsStr::from_bytes(word)));
-    Ok(command)
+    command.arg0("etcdctl").args(["--guard=true", "lock"]);
+    command.args((leftovers == Leftovers::Stop).then_some("--stop-on-loss"));
+    command.arg("--").args(words.iter().map(|word| OsStr::from_bytes(word)));
+    command
 }
 
 fn not_started(error: io::Error) -> Failure {
-    fail(format!("cannot guard the program: {error}; on Linux, --stop-on-loss needs /proc"))
+    fail(format!("cannot guard the program: {error}; --stop-on-loss=false needs no guard"))
 }
 
 /// Passes on the exit status of the guard, which has already reported a failure of the program.
@@ -107,7 +127,7 @@ pub(super) async fn outcome(status: ExitStatus) -> Outcome {
 }
 
 /// The guard's own work: runs the program, and obeys the pipe on stdin.
-pub(super) async fn run(words: &[Arg]) -> Outcome {
+pub(super) async fn run(words: &[Arg], mut leftovers: Leftovers) -> Outcome {
     let name = words.first().ok_or_else(|| fail("the guard needs a program"))?;
     let orders = io::stdin().as_fd().try_clone_to_owned().and_then(pipe::Receiver::from_owned_fd);
     let mut orders = orders.map_err(not_started)?;
@@ -115,7 +135,7 @@ pub(super) async fn run(words: &[Arg]) -> Outcome {
     let group = platform::process_group(getpid());
     // A service manager sends SIGTERM to every process. The guard must outlast the program.
     let mut terminations = signal(SignalKind::terminate()).map_err(not_started)?;
-    platform::adopt_orphans().map_err(not_started)?;
+    adopt_orphans();
     let child = child::command(words).stdin(Stdio::null()).spawn();
     let id = Pid::from_child(&child.map_err(|error| fail(start_reason(name, &error)))?);
     // It starts after the program, so that it reports no signal that came too early for that.
@@ -127,6 +147,10 @@ pub(super) async fn run(words: &[Arg]) -> Outcome {
     let (mut stop, mut reached) = (None::<(Instant, Vec<Pid>)>, Reached::default());
     let (mut is_terminating, mut grace) = (false, LEFTOVER_GRACE);
     while family.reap() {
+        if leftovers == Leftovers::Spare && family.has_succeeded() {
+            family.release();
+            return Ok(());
+        }
         match family.witnessed.take() {
             Some(Signal::TERM) => reached.witness = true,
             Some(Signal::INT) => grace = INTERRUPTED_GRACE,
@@ -146,6 +170,8 @@ pub(super) async fn run(words: &[Arg]) -> Outcome {
             order = orders.read_u8() => match order {
                 Ok(byte) if byte == Notice::CtlTerminated as u8 => reached.ctl = true,
                 Ok(_) => {
+                    // A program may answer SIGTERM with code 0, while its children go on working.
+                    leftovers = Leftovers::Stop;
                     (is_terminating, stop, reached) = (true, None, Reached::default());
                     signal_each(family.members(), Signal::TERM);
                 }

@@ -6,8 +6,8 @@
 //!                         next renewal               SIGTERM   SIGKILL   the lease can expire
 //! ```
 //!
-//! *Invariants.* A guarded program succeeds only if all its processes have ended before SIGTERM
-//! was due. No signal waits for a message to be written.
+//! *Invariants.* A guarded program succeeds only if its guard has exited before SIGTERM was
+//! due. No signal waits for a message to be written.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -26,7 +26,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
 use super::Held;
-use super::guard::{self, Guard, Notice};
+use super::guard::{self, Guard, Leftovers, Notice};
 use crate::lease::renewal::Validity;
 use crate::session::{Interrupts, Session};
 
@@ -34,7 +34,7 @@ use crate::session::{Interrupts, Session};
 const KILLED: u8 = 255;
 
 const RUNS_ON: &str = "Warning: the lock is lost, and another holder may run now. The program \
-                       keeps running; pass --stop-on-loss to stop it.";
+                       keeps running, because of --stop-on-loss=false.";
 const STOPPING: &str = "Warning: the lock is lost or about to expire. Stopping the program.";
 const STOPPED: &str = "the program was stopped, because its lock was lost or about to expire";
 
@@ -74,11 +74,12 @@ pub(super) async fn run(
 /// Runs the program under a [`Guard`], and stops it before the lock can pass to another holder.
 pub(super) async fn run_guarded(
     words: &[Arg],
+    leftovers: Leftovers,
     session: &Session,
     held: Held,
     interrupts: &mut Interrupts,
 ) -> Outcome {
-    let mut command = guard::command(words)?;
+    let mut command = guard::command(words, leftovers);
     describe_lock(&mut command, session, held);
     let (guard, child) = Guard::start(command)?;
     let warning: Cell<Option<JoinHandle<()>>> = Cell::new(None);
