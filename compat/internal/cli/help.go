@@ -41,6 +41,7 @@ var quorateOnly = []string{
 	"etcdutl inspect", "etcdutl native-exit", "etcdutl rescue", "etcdutl v2-to-v3",
 	"etcdutl snapshot restore --config-file string",
 	"etcdctl snapshot save --prefix string", "etcdctl snapshot save --prefix",
+	"etcdctl snapshot save --consistency string", "etcdctl snapshot save --consistency",
 }
 
 // WithEtcdNames replaces names such as `quorate ctl` by the names of etcd's tools.

@@ -38,7 +38,7 @@ pub use name::{Base, Hash, Position, Segment, Setback, TimelineId, WRITERS};
 pub use node::start::archive as history;
 pub use read::{
     Archive, Candidates, OnProgress, Progress, RestoreError, Restored, Scratch, Target, Verified,
-    copy_snapshot,
+    copy_snapshot, packed_reason,
 };
 pub use timeline::{Descriptor, Gap, Listed, Parent, Range, Timeline};
 pub use write::{

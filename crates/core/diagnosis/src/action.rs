@@ -69,8 +69,11 @@ impl Action<'_> {
                 let urls = shell_word(&member.peer_ur_ls.join(","));
                 format!("{learner} --peer-urls {urls} -- {}", shell_word(&member.name))
             }
-            // The shell picks the name, because a command may be pasted twice.
-            Self::Save(name) => format!(" \"$(mktemp -u {}.XXXXXX)\"", shell_word(name)),
+            // The shell picks the name, because a command may be pasted twice. The member's own
+            // data is wanted, also if it has no quorum.
+            Self::Save(name) => {
+                format!(" \"$(mktemp -u {}.XXXXXX)\" --consistency s", shell_word(name))
+            }
             Self::Compact(revision, _) => format!(" --physical --if-needed {revision}"),
         }
     }

@@ -1,36 +1,41 @@
-//! `snapshot save`: downloads a member's database to a file.
+//! `snapshot save`: downloads a member's database to a file or a pipe.
 //!
 //! *Invariants.* The target file appears only when it is complete, synced and matches its trailing
 //! SHA-256 digest. Until then the data is in `FILE.part`, which only one process uses at a time and
-//! which is never resumed.
+//! which is never resumed. A download to a pipe is not repeated once the pipe has received a byte.
 //!
 //! *Absent.* Resuming a download. A member streams its current state, so a second snapshot would
 //! differ from the first. After a broken stream the download restarts.
 //!
 //! *Contract.* `client/v3/snapshot/v3_snapshot.go` of etcd v3.7.
 
+mod catch_up;
 mod part;
+mod pipe;
 mod prefix;
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::go;
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
+use cli::output::{print_line, report};
 use proto::etcdserverpb as pb;
 use sha2::{Digest as _, Sha256};
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::client::{Client, RequestError};
 use super::global::{self, Settings, log};
-use super::print::print;
 use super::snapshot_legacy::{RESTORE, STATUS};
+use catch_up::Freshness;
 use cli::bar::{Bar, Unit};
 use part::Part;
 
@@ -46,6 +51,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 const PREFIX: Flag =
     Flag::text("prefix", "", "Save only the keys with this prefix, without history or users");
+const CONSISTENCY: Flag = Flag::text(
+    "consistency",
+    "l",
+    "l (linearizable) needs a quorum; s (serializable) does not, but may lack writes",
+)
+.one_of(&["l", "s"]);
 
 pub(crate) static SNAPSHOT: Command = Command {
     name: "snapshot",
@@ -62,14 +73,20 @@ static SAVE: Command = Command {
     long: "Download a consistent copy of a member's database to a file.\n\n\
            --endpoints must name exactly one member. The file appears only after its checksum\n\
            has been verified. Restore it with \"{utl} snapshot restore\".\n\n\
+           The member first catches up with the cluster. If it has no quorum, the file is saved,\n\
+           but may lack writes, so the exit code is 1 unless you pass --consistency s. Under the\n\
+           name etcdctl, that is only a warning unless you pass --consistency l.\n\n\
+           With the filename - or a pipe, the snapshot is streamed, and messages go to stderr.\n\
+           The stream is complete only if the command succeeds.\n\n\
            With --prefix, the file has only the current keys with that prefix, with their\n\
            revisions and leases, and founds a new cluster. The source may be Quorate, etcd or\n\
            kine. --endpoints may then name several members, and --command-timeout applies to\n\
            each request. The file's directory needs room for twice the snapshot.",
     example: "{tool} snapshot save backup.db\n\
               {tool} snapshot save backup.db --endpoints https://10.0.0.2:2379 --cacert ca.pem\n\
+              {tool} snapshot save - | gzip >backup.db.gz\n\
               {tool} snapshot save --prefix /team-a/ team-a.db",
-    flags: &[PREFIX],
+    flags: &[PREFIX, CONSISTENCY],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -77,51 +94,50 @@ static SAVE: Command = Command {
 async fn run(call: &mut Call) -> Outcome {
     let [name] = call.exactly("snapshot save expects one argument <filename>")?;
     let path = PathBuf::from(std::ffi::OsString::from_vec(name.clone()));
+    let is_serializable =
+        crate::get::is_serializable(&call.values, call.values.text(CONSISTENCY.name))?;
     if call.values.changed(PREFIX.name) {
+        if is_serializable {
+            return Err(bad_args("--prefix needs a quorum; use `export --consistency s` instead"));
+        }
         return prefix::save(call, &path).await;
     }
     let settings = global::settings(call)?;
-    // A download has no timeout unless `--command-timeout` is set explicitly.
-    let deadline =
-        call.values.changed("command-timeout").then(|| Instant::now() + settings.command_timeout);
-    let version = save(&settings, deadline, &path).await?;
-    print(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
-    if !version.is_empty() {
-        print(format!("Server version {version}\n").as_bytes())?;
-    }
-    Ok(())
-}
-
-fn interrupted(reason: impl std::fmt::Display) -> Failure {
-    Failure::new(failure::INTERRUPTED, reason)
-}
-
-/// Saves a snapshot to `path` by way of `path.part`, and returns the server's version.
-async fn save(settings: &Settings, deadline: Option<Instant>, path: &Path) -> Outcome<String> {
     let [endpoint] = settings.endpoints.as_slice() else {
         let list = settings.endpoints.join(" ");
         let reason =
             format!("snapshot must be requested to one selected node, not multiple [{list}]");
         return Err(interrupted(reason));
     };
-    let mut part = open_part(path)?;
-    let (shown, shown_part) = (path.display().to_string(), part.path.display().to_string());
-    log("info", "created temporary db file", &[("path", &shown_part)]);
-    let start = Instant::now();
-    let Download { bytes, version } = fetch(settings, deadline, endpoint, &mut part).await?;
-    part.file
-        .sync_all()
-        .map_err(|e| interrupted(format!("could not fsync snapshot: {}", go::error_text(&e))))?;
-    let fields = [
-        ("endpoint", endpoint.as_str()),
-        ("size", &go::human_bytes(bytes)),
-        ("took", &go::format_duration(start.elapsed())),
-        ("etcd-version", &version),
-    ];
-    log("info", "fetched snapshot", &fields);
-    publish(&part, path)?;
-    log("info", "saved", &[("path", &shown)]);
-    Ok(version)
+    let pipe = pipe::open(&path)?;
+    // A download has no timeout unless `--command-timeout` is set explicitly.
+    let timeout = call.values.changed("command-timeout").then_some(settings.command_timeout);
+    // A member without a quorum must leave time for the download.
+    let wait = catch_up::WAIT_MAX.min(timeout.unwrap_or(Duration::MAX) / 2);
+    let source = Source {
+        settings: &settings,
+        endpoint,
+        deadline: timeout.map(|timeout| Instant::now() + timeout),
+        catch_up: (!is_serializable).then_some(wait),
+    };
+    let download = match &pipe {
+        Some(pipe) => source.fetch(&Sink::new(pipe, &path, false)?).await?,
+        None => source.save(&path).await?,
+    };
+    let mut text = format!("Snapshot saved at {}", path.display());
+    if !download.version.is_empty() {
+        text += &format!("\nServer version {}", download.version);
+    }
+    match pipe {
+        Some(_) => report(text),
+        None => print_line(text)?,
+    }
+    // kubespray's recovery runs etcdctl against a member without a quorum.
+    download.freshness.judge(!cli::tool::is_etcd_link() || call.values.changed(CONSISTENCY.name))
+}
+
+fn interrupted(reason: impl std::fmt::Display) -> Failure {
+    Failure::new(failure::INTERRUPTED, reason)
 }
 
 /// Opens the partial file for a snapshot at `path`.
@@ -148,46 +164,124 @@ fn directory_of(path: &Path) -> &Path {
     directory.unwrap_or(Path::new("."))
 }
 
-/// Downloads the snapshot, and restarts from the beginning if the stream breaks. The member does
-/// not keep a snapshot, so the missing part cannot be requested.
-async fn fetch(
-    settings: &Settings,
+/// The member that sends the snapshot.
+struct Source<'a> {
+    settings: &'a Settings,
+    endpoint: &'a str,
     deadline: Option<Instant>,
-    endpoint: &str,
-    part: &mut Part,
-) -> Outcome<Download> {
-    let bar = Bar::delayed("Downloading the snapshot", 0, Unit::Bytes);
-    let mut attempt = 1;
-    let fetched = loop {
-        let client = Client::connect_to(settings, &settings.endpoints, deadline).await?;
-        if attempt == 1 {
-            bar.suspend(|| log("info", "fetching snapshot", &[("endpoint", endpoint)]));
+    /// How long the member may take to catch up, if it must.
+    catch_up: Option<Duration>,
+}
+
+impl Source<'_> {
+    /// Saves a snapshot to `path` by way of `path.part`.
+    async fn save(&self, path: &Path) -> Outcome<Download> {
+        let part = open_part(path)?;
+        log("info", "created temporary db file", &[("path", &part.path.display().to_string())]);
+        let download = self.fetch(&Sink::new(&part.file, &part.path, true)?).await?;
+        publish(&part, path)?;
+        log("info", "saved", &[("path", &path.display().to_string())]);
+        Ok(download)
+    }
+
+    /// Downloads the snapshot, and syncs it.
+    async fn fetch(&self, sink: &Sink<'_>) -> Outcome<Download> {
+        let (start, bar) =
+            (Instant::now(), Bar::delayed("Downloading the snapshot", 0, Unit::Bytes));
+        let download = self.repeat(sink, &bar).await;
+        bar.finish();
+        let download = download?;
+        pipe::sync(&sink.file).map_err(|e| {
+            interrupted(format!("could not fsync snapshot: {}", go::error_text(&e)))
+        })?;
+        let fields = [
+            ("endpoint", self.endpoint),
+            ("size", &go::human_bytes(download.bytes)),
+            ("took", &go::format_duration(start.elapsed())),
+            ("etcd-version", &download.version),
+        ];
+        log("info", "fetched snapshot", &fields);
+        Ok(download)
+    }
+
+    /// Restarts the download from the beginning if the stream breaks. The member does not keep a
+    /// snapshot, so the missing part cannot be requested.
+    async fn repeat(&self, sink: &Sink<'_>, bar: &Bar) -> Outcome<Download> {
+        let mut attempt = 1;
+        loop {
+            let client =
+                Client::connect_to(self.settings, &self.settings.endpoints, self.deadline).await?;
+            if attempt == 1 {
+                bar.suspend(|| log("info", "fetching snapshot", &[("endpoint", self.endpoint)]));
+            }
+            let freshness = match self.catch_up {
+                Some(wait) => catch_up::run(&client, wait).await,
+                None => Freshness::Unchecked,
+            };
+            let error = match download(&client, freshness, sink, bar).await {
+                Err(Broken::Stream { error, begun })
+                    if error.is_transient()
+                        && attempt < ATTEMPTS_MAX
+                        && (sink.can_rewind || !begun) =>
+                {
+                    error.to_string()
+                }
+                Err(Broken::Stream { error, begun: true }) => {
+                    return Err(interrupted(format!("could not write snapshot: {error}")));
+                }
+                // As in etcdctl, an error before the first chunk keeps its gRPC prefix.
+                Err(Broken::Stream { error, .. }) => return Err(interrupted(error.raw())),
+                Err(Broken::Failed(failure)) => return Err(failure),
+                Ok(download) => return Ok(download),
+            };
+            attempt += 1;
+            let fields = [("error", error.as_str()), ("attempt", &attempt.to_string())];
+            bar.suspend(|| log("warn", "the snapshot stream broke, beginning again", &fields));
+            bar.restart();
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        let error = match download(&client, part, &bar).await {
-            Err(Broken::Stream { error, .. }) if error.is_transient() && attempt < ATTEMPTS_MAX => {
-                error.to_string()
-            }
-            Err(Broken::Stream { error, begun: true }) => {
-                break Err(interrupted(format!("could not write snapshot: {error}")));
-            }
-            // As in etcdctl, an error before the first chunk keeps its gRPC prefix.
-            Err(Broken::Stream { error, .. }) => break Err(interrupted(error.raw())),
-            Err(Broken::Failed(failure)) => break Err(failure),
-            Ok(download) => break Ok(download),
-        };
-        attempt += 1;
-        let fields = [("error", error.as_str()), ("attempt", &attempt.to_string())];
-        bar.suspend(|| log("warn", "the snapshot stream broke, beginning again", &fields));
-        bar.restart();
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    };
-    bar.finish();
-    fetched
+    }
+}
+
+/// The partial file or the pipe that receives a download.
+struct Sink<'a> {
+    file: Arc<File>,
+    path: &'a Path,
+    can_rewind: bool,
+}
+
+impl<'a> Sink<'a> {
+    fn new(file: &File, path: &'a Path, can_rewind: bool) -> Outcome<Self> {
+        let file = file.try_clone().map_err(|error| not_written(path, &error))?;
+        Ok(Sink { file: Arc::new(file), path, can_rewind })
+    }
+
+    /// Empties a partial file.
+    fn reset(&self) -> Outcome {
+        if !self.can_rewind {
+            return Ok(());
+        }
+        let emptied = self.file.set_len(0).and_then(|()| (&*self.file).rewind());
+        emptied.map_err(|error| not_written(self.path, &error))
+    }
+
+    /// Writes on another thread, so that a slow reader does not hold up the connection's pings.
+    async fn write(&self, piece: bytes::Bytes) -> Outcome {
+        let file = Arc::clone(&self.file);
+        let written = spawn_blocking(move || (&*file).write_all(&piece)).await;
+        written.map_err(interrupted)?.map_err(|error| not_written(self.path, &error))
+    }
+}
+
+fn not_written(path: &Path, error: &std::io::Error) -> Failure {
+    let (path, error) = (path.display(), go::error_text(error));
+    interrupted(format!("could not write snapshot: write {path}: {error}"))
 }
 
 struct Download {
     bytes: u64,
     version: String,
+    freshness: Freshness,
 }
 
 /// The reason why a download attempt failed.
@@ -198,19 +292,19 @@ enum Broken {
     Failed(Failure),
 }
 
-async fn download(client: &Client, part: &mut Part, bar: &Bar) -> Result<Download, Broken> {
+async fn download(
+    client: &Client,
+    freshness: Freshness,
+    sink: &Sink<'_>,
+    bar: &Bar,
+) -> Result<Download, Broken> {
     let failed = |reason: String| Broken::Failed(interrupted(reason));
-    let Part { file, path } = part;
-    let not_written = |error: std::io::Error| {
-        let (part, error) = (path.display(), go::error_text(&error));
-        failed(format!("could not write snapshot: write {part}: {error}"))
-    };
-    file.set_len(0).and_then(|()| file.rewind()).map_err(not_written)?;
+    sink.reset().map_err(Broken::Failed)?;
     let mut stream = client
         .stream(&rpc::maintenance::SNAPSHOT, &pb::SnapshotRequest {})
         .await
         .map_err(|error| Broken::Stream { error, begun: false })?;
-    let mut download = Download { bytes: 0, version: String::new() };
+    let mut download = Download { bytes: 0, version: String::new(), freshness };
     let mut digest = Digest::default();
     let mut remaining = 0;
     loop {
@@ -223,7 +317,7 @@ async fn download(client: &Client, part: &mut Part, bar: &Bar) -> Result<Downloa
         if !piece.version.is_empty() {
             download.version = piece.version;
         }
-        file.write_all(&piece.blob).map_err(not_written)?;
+        sink.write(piece.blob.clone()).await.map_err(Broken::Failed)?;
         digest.add(&piece.blob);
         download.bytes += piece.blob.len() as u64;
         remaining = piece.remaining_bytes;

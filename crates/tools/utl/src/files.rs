@@ -45,6 +45,14 @@ pub(super) fn check_exists(path: &Path) -> Outcome {
     std::fs::metadata(path).map(drop).map_err(io_failure("stat", path))
 }
 
+/// Fails if `path` is a compressed or archived file.
+pub(super) fn check_unpacked(path: &Path) -> Outcome {
+    // Opening a pipe could block.
+    let reason =
+        path.is_file().then(|| backup::packed_reason(&Real, path, &path.to_string_lossy()));
+    reason.flatten().map_or(Ok(()), |reason| Err(fail(reason)))
+}
+
 /// Maps an I/O error to the failure `ACTION PATH: ERROR`.
 pub(super) fn io_failure(
     action: &str,

@@ -13,7 +13,7 @@ use cli::output::{Format, print, unsupported};
 use cli::table::table;
 use store::{ReadError, history};
 
-use crate::files::{check_exists, damage, open_to_read, path};
+use crate::files::{check_exists, check_unpacked, damage, open_to_read, path};
 use crate::{fail, result_format, spinner};
 
 pub(super) static HASHKV: Command = Command {
@@ -39,6 +39,7 @@ fn run(call: &Call) -> Outcome {
     let format = result_format(call)?;
     let file = path(&call.args[0]);
     check_exists(&file)?;
+    check_unpacked(&file)?;
     let view = open_to_read(call, &file).map_err(damage)?;
     let keys = spinner("Indexing the keys", || history(view)).map_err(fail)?;
     let hash = spinner("Hashing the keys", || keys.hash_kv(Revision(call.values.int("rev"))));

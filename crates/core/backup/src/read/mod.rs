@@ -9,6 +9,7 @@ mod base;
 mod candidates;
 mod error;
 mod note;
+mod packed;
 mod replay;
 mod restore;
 mod resume;
@@ -30,6 +31,7 @@ pub use self::base::copy_snapshot;
 pub use candidates::Candidates;
 pub use error::RestoreError;
 pub(crate) use note::NOTE_LIFETIME;
+pub use packed::packed_reason;
 pub use verify::Verified;
 
 use crate::bucket::{Bucket, BucketError, Cause, Object};

@@ -19,7 +19,7 @@ const LEADER_CHANGES_SECONDS: f64 = 900.0;
 
 const ASK_LOCALLY: &str = "If it runs Quorate and has no quorum, ask it on its own machine: \
     \"quorate ctl --endpoints unix:DATA-DIR/member/local.sock doctor\". \"endpoint status\" and \
-    \"snapshot save\" work there too.";
+    \"snapshot save --consistency s\" work there too.";
 
 pub(super) fn quorum(cluster: &Summary) -> Outcome {
     let answering = cluster.select(&|it| it.status.is_some() && !it.member.is_learner).len();

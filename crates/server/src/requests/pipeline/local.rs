@@ -9,7 +9,7 @@ use node::requests::{Code, Rejected};
 use super::Pipeline;
 
 const NOT_SERVED: &str = "the local socket serves only `doctor`, `cluster status`, \
-                          `endpoint status`, `endpoint hashkv`, `snapshot save`, and `get` and \
+                          `endpoint status`, `endpoint hashkv`, and `snapshot save`, `get` and \
                           `member list` with --consistency=s";
 
 impl Pipeline {

@@ -113,10 +113,12 @@ fn from_snapshot(
         syncing(scratch.path, || backup::copy_snapshot(name, reader, scratch, &mut advance))
             .map_err(|error| format!("cannot sync {}: {error}", scratch.path.display()))?;
     let checksum = copied.map_err(|error| match error.is_damage() {
-        true => format!(
-            "{name} is damaged or is no snapshot, because its checksum does not match; use a \
+        true => backup::packed_reason(scratch.disk, scratch.path, name).unwrap_or_else(|| {
+            format!(
+                "{name} is damaged or is no snapshot, because its checksum does not match; use a \
              complete file from `etcdctl snapshot save` or `quorate utl rescue --snapshot-file`"
-        ),
+            )
+        }),
         false => error.to_string(),
     })?;
     let unusable =

@@ -6,6 +6,7 @@
 //! *Contract.* Only requests that kine answers too: ranges that are neither sorted nor
 //! serializable.
 
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use utl::bump::REVISION_MARGIN;
 use utl::{KeySorter, SnapshotBuilder};
 
 use super::part::Part;
-use super::{directory_of, interrupted, open_part, publish};
+use super::{directory_of, interrupted, not_written, open_part, pipe, publish};
 use crate::Requester;
 use crate::explore::text;
 
@@ -38,6 +39,7 @@ const KINE_HAS_NO_TTL: &str = "lease time to live is not supported";
 /// Saves the keys that `--prefix` selects at `path`, and explains how to restore them.
 pub(super) async fn save(call: &mut Call, path: &Path) -> Outcome {
     let prefix = call.values.text(super::PREFIX.name).as_bytes().to_vec();
+    let pipe = pipe::open(path)?;
     let cluster = Requester::connect(call, explore::RESPONSE_BYTES_MAX).await?;
     let explorer = Explorer::new(Arc::new(cluster));
     let subtree = explorer.subtree(&prefix, 0, false).await.map_err(unread)?;
@@ -50,10 +52,17 @@ pub(super) async fn save(call: &mut Call, path: &Path) -> Outcome {
         return Err(unsaved(format!("no key starts with {shown}; check the prefix")));
     }
     let transfer = Transfer { subtree: &subtree, prefix: &prefix, path };
-    let Summary { leases, ended, latest } = transfer.run(open_part(path)?).await?;
+    let Summary { leases, ended, latest } = match &pipe {
+        Some(pipe) => transfer.stream(pipe).await?,
+        None => transfer.run(open_part(path)?).await?,
+    };
 
     let (keys, revision) = (text::count(subtree.keys, "key"), subtree.revision);
-    print_line(format!("Snapshot saved at {}", path.display()))?;
+    let saved = format!("Snapshot saved at {}", path.display());
+    match pipe {
+        Some(_) => report(saved),
+        None => print_line(saved)?,
+    }
     let leases = text::count(leases, "lease");
     report(format!("It has {keys} and {leases} as of revision {revision}. Prefix: {shown}"));
     if ended > 0 {
@@ -67,7 +76,8 @@ pub(super) async fn save(call: &mut Call, path: &Path) -> Outcome {
         ));
     }
     let file = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let file = diagnosis::text::shell_word(&file.to_string_lossy());
+    let file = if pipe.is_some() { "FILE".into() } else { file.to_string_lossy() };
+    let file = diagnosis::text::shell_word(&file);
     report(format!(
         "The file has no users or roles, so a restored cluster has authentication off.\n\
          Restore it into a new cluster, with that cluster's flags. Both commands raise the \
@@ -93,6 +103,19 @@ struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
+    /// Builds the snapshot in the temporary directory, because its pages are not written in order.
+    async fn stream(&self, mut pipe: &File) -> Outcome<Summary> {
+        let scratch = tempfile::tempdir().map_err(|error| {
+            unsaved(format!("cannot create a temporary directory: {error}; set TMPDIR"))
+        })?;
+        let _cleanup = Cleanup::of(scratch.path())?;
+        let path = &scratch.path().join("snapshot.db");
+        let summary = Transfer { path, ..*self }.run(open_part(path)?).await?;
+        let copied = File::open(path).and_then(|mut file| io::copy(&mut file, &mut pipe));
+        copied.and_then(|_| pipe::sync(pipe)).map_err(|error| not_written(self.path, &error))?;
+        Ok(summary)
+    }
+
     async fn run(&self, mut part: Part) -> Outcome<Summary> {
         let _cleanup = Cleanup::of(&part.path)?;
         // A killed run may have left data in the file.

@@ -22,7 +22,7 @@ use storage::datadir::DataDir;
 use storage::disk::{self, Disk as _, Lock, Open, Real};
 use storage::wal::{self, ReadLocks};
 
-use crate::files::{check_exists, data_dir, parent, path, retry_while_locked};
+use crate::files::{check_exists, check_unpacked, data_dir, parent, path, retry_while_locked};
 use crate::{fail, print_report, wants_json};
 use report::Report;
 
@@ -154,7 +154,7 @@ fn classify(at: &Path, wal_dir: &str) -> Outcome<PathKind> {
     Ok(match at.extension().and_then(std::ffi::OsStr::to_str) {
         Some("wal") => PathKind::Segment(at.to_owned()),
         Some("snap") => PathKind::Snapshot(at.to_owned()),
-        _ => PathKind::Database(at.to_owned()),
+        _ => check_unpacked(at).map(|()| PathKind::Database(at.to_owned()))?,
     })
 }
 

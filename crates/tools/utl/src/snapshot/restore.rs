@@ -42,7 +42,7 @@ use super::cluster::Cluster;
 use super::directory::{Directory, check_free};
 use super::settings::{CONFIG_FILE, MemberSettings};
 use super::status::{status, storage_version};
-use crate::files::{damage, io_failure, lock_to_read, open_copy, path};
+use crate::files::{check_unpacked, damage, io_failure, lock_to_read, open_copy, path};
 use crate::{bad_args, fail, spinner};
 
 const LONG: &str = "\
@@ -135,10 +135,10 @@ pub(super) static RESTORE: Command = Command {
 /// The newest storage version that this release supports.
 pub(crate) const VERSION_MAX: (u64, u64) = base::etcd::LINE;
 /// A snapshot file with a digest is this much longer than a multiple of `SECTOR_BYTES`.
-const DIGEST_BYTES: u64 = 32;
-const SECTOR_BYTES: u64 = 512;
+pub(super) const DIGEST_BYTES: u64 = 32;
+pub(super) const SECTOR_BYTES: u64 = 512;
 /// The size of the copy buffer.
-const COPY_BYTES: usize = 1 << 20;
+pub(super) const COPY_BYTES: usize = 1 << 20;
 
 fn run(call: &Call) -> Outcome {
     let [file] = call.exactly("snapshot restore requires exactly one argument")?;
@@ -191,6 +191,7 @@ impl Restore<'_> {
     /// against writers.
     fn open_source(&self) -> Outcome<File> {
         let shown = self.file.display();
+        check_unpacked(&self.file)?;
         let mut file = File::open(&self.file).map_err(io_failure("open", &self.file))?;
         let kind = file.metadata().map_err(io_failure("stat", &self.file))?;
         if kind.is_dir() {

@@ -1,10 +1,13 @@
 //! `snapshot status`: summarizes a snapshot file, or the database of a stopped member.
 //!
 //! *Invariants.* The file is never written. All of it is read, so any structural damage is found.
+//! If the file has a digest, any other change is found too.
 //!
 //! *Contract.* `Status` of `etcdutl/snapshot/v3_snapshot.go` of etcd v3.7.
 
 use std::collections::HashSet;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use base::go;
@@ -13,11 +16,13 @@ use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::output::{Format, print, unsupported};
 use cli::table::{ascii_table, table};
+use sha2::{Digest as _, Sha256};
 use storage::bolt::View;
 use store::mvcc::Parts;
 use store::{RevKey, Version, schema};
 
-use crate::files::{check_exists, damage, open_to_read, path};
+use super::restore::{COPY_BYTES, DIGEST_BYTES, SECTOR_BYTES};
+use crate::files::{check_exists, check_unpacked, damage, io_failure, open_to_read, path};
 use crate::{fail, result_format};
 
 pub(super) static STATUS: Command = Command {
@@ -36,7 +41,38 @@ pub(crate) fn describe(call: &Call, is_legacy: bool) -> Outcome<String> {
     let file = path(file);
     check_exists(&file)?;
     let format = result_format(call)?;
-    status(&open_to_read(call, &file).map_err(damage)?, &file)?.render(format, is_legacy)
+    check_unpacked(&file)?;
+    let view = open_to_read(call, &file).map_err(damage)?;
+    let status = status(&view, &file)?;
+    if let Some((offset, what)) = digest_damage(&file).map_err(io_failure("read", &file))? {
+        let file = file.display();
+        return Err(fail(format!("{file}: damaged at byte {offset}: {what}; use another copy")));
+    }
+    status.render(format, is_legacy)
+}
+
+/// Verifies the digest that follows the database, and returns where and why that fails. A member's
+/// own database has none.
+fn digest_damage(path: &Path) -> io::Result<Option<(u64, &'static str)>> {
+    let mut file = File::open(path)?;
+    let len = file.metadata()?.len();
+    let end = len - len % SECTOR_BYTES;
+    match len - end {
+        0 => return Ok(None),
+        DIGEST_BYTES => {}
+        _ => return Ok(Some((end, "the SHA-256 digest is cut off, or other data follows it"))),
+    }
+    let progress = Bar::delayed("Checking the digest", end, Unit::Bytes);
+    let (mut database, mut piece) = ((&mut file).take(end), vec![0; COPY_BYTES]);
+    let mut hash = Sha256::new();
+    while let count @ 1.. = database.read(&mut piece)? {
+        hash.update(&piece[..count]);
+        progress.add(count as u64);
+    }
+    let mut expected = [0; DIGEST_BYTES as usize];
+    file.read_exact(&mut expected)?;
+    let is_wrong = expected[..] != hash.finalize()[..];
+    Ok(is_wrong.then_some((end, "the SHA-256 digest there does not match the data before it")))
 }
 
 /// The summary of a snapshot.

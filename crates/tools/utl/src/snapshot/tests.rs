@@ -260,6 +260,29 @@ fn a_source_that_is_written_is_not_copied_until_it_is_complete() {
     });
 }
 
+#[test]
+fn status_checks_the_digest_if_there_is_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = snapshot(&database(&SimDisk::new(0), Path::new("/db")), dir.path());
+    let complete = std::fs::read(&file).unwrap();
+    let (line, end) = (["snapshot", "status", text(&file)], complete.len() - 32);
+    call(&line).unwrap();
+    std::fs::write(&file, &complete[..end]).unwrap();
+    call(&line).unwrap();
+    // No row or header is at this place of the first page.
+    let mut changed = complete.clone();
+    changed[1000] ^= 1;
+    for (bytes, reason) in [
+        (&changed[..], "does not match"),
+        (&complete[..end + 31], "cut off"),
+        (&[&complete[..], b"Snapshot saved"].concat(), "other data follows"),
+    ] {
+        std::fs::write(&file, bytes).unwrap();
+        let error = refused(&line);
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
 /// Damage is either harmless or reported in one line. The file is never written.
 #[test]
 fn damaged_snapshots_are_refused_or_read() {

@@ -6,7 +6,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
@@ -48,7 +48,14 @@ async fn run(call: &mut Call) -> Outcome {
         _ => return Err(bad_args("export takes a prefix, which may be \"\", and a file")),
     };
     let (prefix, revision) = (argument(call, prefix)?, number(call, REV.name)?);
+    // The terminal of `kubectl exec -t` merges stderr into the export. So no progress is drawn
+    // there, and the notes are comments.
+    let is_merged = file.is_none() && io::stdout().is_terminal();
+    if is_merged {
+        cli::bar::disable();
+    }
     let context = Context::open(call, "Exporting").await?;
+    let mark = if is_merged { "# " } else { "" };
     let subtree = context.explorer.subtree(&prefix, revision, context.is_serializable);
     let subtree = subtree.await.map_err(failed)?.sorted().await.map_err(failed)?;
     if subtree.keys == 0 {
@@ -63,9 +70,9 @@ async fn run(call: &mut Call) -> Outcome {
         None => export.write(&mut |text| context.print(text)).await?,
     };
     let keys = text::count(subtree.keys, "key");
-    context.note(&format!("Exported {keys} as of revision {}.", subtree.revision));
+    context.note(&format!("{mark}Exported {keys} as of revision {}.", subtree.revision));
     if leased > 0 {
-        context.note(&format!("Keys with a lease, which import skips by default: {leased}."));
+        context.note(&format!("{mark}Keys with a lease, which import skips by default: {leased}."));
     }
     if subtree.is_restricted {
         context.note("Warning: you may read only a part of this prefix; the rest is left out.");

@@ -6,6 +6,19 @@ use std::io::{self, BufRead, Read as _};
 /// The size limit of a line, far above the encoded size of any value that a cluster accepts.
 const LINE_BYTES_MAX: usize = 256 << 20;
 
+/// The starts of the lines that are skipped: comments, and the messages of `ctl` that a terminal
+/// merges into an export. The export's checksum shows that no key is among them.
+const SKIPPED: [&str; 8] = [
+    "#",
+    "//",
+    "Password:",
+    "{\"level\":",
+    "Warning: ",
+    "Hint: ",
+    "Exported ",
+    "Keys with a lease",
+];
+
 pub(super) struct Lines<R> {
     input: R,
     /// Decodes a code unit, if the file is in UTF-16.
@@ -24,7 +37,7 @@ impl<R: BufRead> Lines<R> {
         Ok(Lines { input, utf16, number: 0 })
     }
 
-    /// Returns the next line that is neither blank nor a comment, in UTF-8 and trimmed.
+    /// Returns the next line that is neither blank nor [`SKIPPED`], in UTF-8 and trimmed.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
             let line = self.read()?;
@@ -36,7 +49,7 @@ impl<R: BufRead> Lines<R> {
                 return Err(io::Error::other(format!("line {} is too long", self.number)));
             }
             let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
-            if !text.is_empty() && !text.starts_with(b"#") && !text.starts_with(b"//") {
+            if !text.is_empty() && !SKIPPED.iter().any(|start| text.starts_with(start.as_bytes())) {
                 return Ok(Some(text.to_vec()));
             }
         }
