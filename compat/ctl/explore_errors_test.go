@@ -30,11 +30,12 @@ func TestExploreRestrictedThroughProxy(t *testing.T) {
 	apicase.NewCaller(t, m).Guarded("role grant r r /a/ /a0", "role grant r r /c")
 	proxy := fixture.StartProxy(t, fixture.OwnTools(t).Etcd, []string{m.Endpoint()})
 	e := newExplorer(t, proxy.Address).with("--user=ann:ann!")
-	if out := e.expect(0, words("ls"), " /a/\n"); strings.Contains(out, "/b/") {
+	if out := e.expect(2, words("ls"), " /a/\n", "only a part"); strings.Contains(out, "/b/") {
 		t.Errorf("ls shows a forbidden directory:\n%s", out)
 	}
-	e.expect(0, words("ls /c"), " /c\n")
-	e.expect(0, words("export / all"), "Exported 2 keys", "only a part")
+	e.expect(0, words("ls /a"), " /a/1\n")
+	e.expect(2, words("ls /c"), " /c\n", "only a part")
+	e.expect(2, words("export / all"), "nothing was exported", "only a part")
 	e.expect(2, words("ls /b/"), "permission denied")
 	e.expect(0, words("export /a/1 one"))
 	e.expect(2, words("import one --prefix /a/2 -y"), "permission denied", "0 were made, 0 were skipped and 1 were not made")

@@ -55,7 +55,8 @@ func (e explorer) decode(into any, args ...string) bool {
 	if code == 2 && strings.Contains(stderr, "permission denied") {
 		return false
 	}
-	if err := json.Unmarshal([]byte(stdout), into); err != nil || code > 1 {
+	isCut := code == 2 && strings.Contains(stderr, "only a part") && !slices.Contains(e.Tool, "--user=root:secret")
+	if err := json.Unmarshal([]byte(stdout), into); err != nil || code > 1 && !isCut {
 		e.t.Fatalf("%q: %v, exit code %d:\n%.2000s%s", args, err, code, stdout, stderr)
 	}
 	return true
@@ -300,7 +301,7 @@ func TestExploreArgumentsAndKeyQuoting(t *testing.T) {
 		e.expect(0, words("ls /registry"), " /registry/pods/\n", "--exact for the 1 key outside")
 		e.expect(0, words("ls /registry --exact"), " /registry-old\n")
 		e.expect(0, words("du /registry --limit 1"), "(1 more; see --limit)", "Largest keys")
-		e.expect(1, words("ls /nothing"), "No key that you may read starts with /nothing.")
+		e.expect(1, words("ls /nothing"), "No key starts with /nothing.")
 		e.expect(1, words("find 3"), "No match in 3 keys", "--values")
 		e.expect(2, words("find --regex ("), "invalid regular expression")
 		e.expect(2, words("ls --rev 100"), "future revision")

@@ -379,6 +379,9 @@ func TestOnlyRootReadsRecentTrouble(t *testing.T) {
 		t.Error("root's overview lacks the record")
 	}
 	d.flags = []string{endpoints, "--user=bob:pw"}
+	if d.report("doctor").code == 0 {
+		t.Error("bob's doctor succeeds, although it may not make every check")
+	}
 	for _, c := range []struct{ reader, text, reason string }{
 		{"bob's overview", overview(other, "bob"), "needs the role root"},
 		{"the peer port", body(expect.ResultOf(http.Get(other.PeerURL() + "/members/state"))(t)), "checks no certificates"},

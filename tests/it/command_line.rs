@@ -89,8 +89,8 @@ fn a_missing_user_gets_a_hint_after_the_error_of_etcd() {
     assert!(!stderr(ctl(&["--user=root:x7Gq-1", "get", "a", "--rev=99"])).contains("Hint: "));
 
     let bench = run(&["bench", "put", "--total=1", "--endpoints", &server.client]);
-    let text = String::from_utf8(bench.stderr).unwrap();
-    assert!(text.starts_with("Hint: ") && text.contains("--user"), "{text}");
+    let text = stderr(bench);
+    assert!(text.contains("user name is empty\nHint: ") && text.contains("--user"), "{text}");
 
     let mirror = ["--user=root:x7Gq-1", "make-mirror", "--prefix=a", "--dest-prefix=b"];
     let text = stderr(ctl(&[&mirror[..], &[&server.client]].concat()));

@@ -20,7 +20,7 @@ var (
 var (
 	helpStart = regexp.MustCompile(`(?m)^(Usage:|NAME:|Global Flags:|The following options .*)$`)
 	// usageError matches the lines of an error that tools print around their help.
-	usageError = regexp.MustCompile(`^(Error: |Incorrect Usage|Cannot use two|Unknown help topic|\{"level"|$)`)
+	usageError = regexp.MustCompile(`^(Error: |Incorrect Usage|Cannot use two|\{"level"|$)`)
 	// usagePath matches the words of a usage line that name the command.
 	usagePath = regexp.MustCompile(`^\s+[a-z][a-z0-9-]*( [a-z][a-z0-9-]*)*`)
 	// The default value at the end of a flag's description, in the formats of pflag and urfave/cli.

@@ -32,7 +32,7 @@ fn commands_and_flags_of_releases_remain() {
         let help = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         let words: BTreeSet<&str> =
             help.split(|letter: char| !letter.is_alphanumeric() && letter != '-').collect();
-        // Check the command's name too: an unknown subcommand prints its parent's help.
+        // Check the command's name too: with --help, an unknown one prints its parent's help.
         for word in flags.iter().chain(command.iter().skip(1).next_back()) {
             assert!(words.contains(word), "the help of {command:?} lacks {word}");
         }

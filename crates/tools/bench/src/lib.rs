@@ -40,7 +40,9 @@ Generate load for Quorate or etcd, and measure throughput and latency.
 
 Without --rate, each client sends its next request as soon as it has the previous response. With
 --rate, requests are due on a fixed schedule and latency is measured from the due time, so a
-server that stalls cannot hide it.",
+server that stalls cannot hide it.
+
+If a request fails, the results are still printed, and the exit code is 1.",
     example: "\
 # Write throughput with 100 clients
 {tool} put --clients 100 --conns 10 --total 100000

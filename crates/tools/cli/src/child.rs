@@ -37,7 +37,7 @@ pub fn command(words: &[Arg]) -> Command {
 
 /// Describes why the program `name` could not be started.
 pub fn start_reason(name: &Arg, error: &std::io::Error) -> String {
-    if name.contains(&b'/') {
+    if name.contains(&b'/') || error.kind() != std::io::ErrorKind::NotFound {
         let name = String::from_utf8_lossy(name);
         format!("fork/exec {name}: {}", go::error_text(error))
     } else {
@@ -60,6 +60,13 @@ pub fn exit_reason(status: ExitStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_missing_program_is_called_missing() {
+        let reason = |errno: rustix::io::Errno| start_reason(&b"touch".to_vec(), &errno.into());
+        assert!(reason(rustix::io::Errno::NOENT).ends_with("not found in $PATH"));
+        assert_eq!(reason(rustix::io::Errno::TOOBIG), "fork/exec touch: argument list too long");
+    }
 
     #[test]
     fn exit_statuses_have_the_text_of_go() {

@@ -153,11 +153,12 @@ pub fn options(root: &Command) -> String {
     )
 }
 
-/// The error message for an unknown command, with suggestions of similar names.
-pub fn unknown_command(root: &Command, word: &Arg) -> String {
-    let mut out = format!("unknown command {} for \"{}\"", go::quote(word), root.name);
+/// The error message for an unknown subcommand of the last command of `path`, with suggestions of
+/// similar names.
+pub fn unknown_command(path: &[&'static Command], word: &Arg) -> String {
+    let mut out = format!("unknown command {} for \"{}\"", go::quote(word), names(path).join(" "));
     let lower = word.to_ascii_lowercase();
-    let near: Vec<&str> = root
+    let near: Vec<&str> = path[path.len() - 1]
         .commands
         .iter()
         .filter(|command| !command.hidden)

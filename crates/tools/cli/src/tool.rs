@@ -56,20 +56,18 @@ pub(crate) fn is_help(command: &Command) -> bool {
 fn run_help(call: &mut Call) -> Running<'_> {
     Box::pin(async {
         match command::find(call.root, call.args.clone()) {
-            Ok((path, _)) => print(help::help(&path).as_bytes()),
-            Err(_) => {
-                let words: Vec<String> = call
-                    .args
-                    .iter()
-                    .map(|word| format!("`{}`", String::from_utf8_lossy(word)))
-                    .collect();
-                let text = format!("Unknown help topic [{}]\n", words.join(" "));
-                let usage = help::usage_with(&[call.root], false);
-                let _ = std::io::stderr().write_all((text + &usage).as_bytes());
-                Ok(())
-            }
+            Ok((path, rest)) if rest.is_empty() => print(help::help(&path).as_bytes()),
+            Ok((path, rest)) => Err(unknown_command(&path, &rest[0])),
+            Err(word) => Err(unknown_command(&[call.root], &word)),
         }
     })
+}
+
+/// The failure for a `word` that names no subcommand of the last command of `path`.
+fn unknown_command(path: &[&'static Command], word: &Arg) -> Failure {
+    let called = [vec![name(path[0])], command::names(&path[1..])].concat().join(" ");
+    let advice = format!("Run '{called} --help' for usage.");
+    usage_error(path[0], &help::unknown_command(path, word), &advice)
 }
 
 /// Runs a tool that etcd does not have, and returns the exit code. For an invalid command line,
@@ -123,12 +121,13 @@ pub fn read(root: &'static Command, line: Vec<Arg>) -> Outcome<Option<Call>> {
 
 /// Parses a command line. The inner error is the help to show instead of running a command.
 fn interpret(root: &'static Command, line: Vec<Arg>) -> Outcome<Result<Call, String>> {
-    let (path, args) = command::find(root, line.clone()).map_err(|word| {
-        let advice = format!("Run '{} --help' for usage.", name(root));
-        usage_error(root, &help::unknown_command(root, &word), &advice)
-    })?;
+    let (path, args) =
+        command::find(root, line.clone()).map_err(|word| unknown_command(&[root], &word))?;
     match command::parse(&path, line, args) {
         Ok(Parsed::Call(call)) if call.command.run.is_some() => Ok(Ok(call)),
+        Ok(Parsed::Call(call)) if !call.args.is_empty() => {
+            Err(unknown_command(&path, &call.args[0]))
+        }
         Ok(_) => Ok(Err(help::help(&path))),
         Err(reason) => Err(usage_error(root, &reason, &help::usage(&path))),
     }

@@ -228,6 +228,15 @@ impl Client {
         self.attempt(deadline, login.refresh(&self.rpc())).await
     }
 
+    /// Fails unless a member accepts a connection within `timeout`.
+    pub(crate) async fn await_connection(&self, timeout: Duration) -> Result<(), RequestError> {
+        let connected = async {
+            self.pool.connected().await;
+            Ok(())
+        };
+        self.attempt(Some(Instant::now() + timeout), connected).await
+    }
+
     /// Logs in during a long-running command, and waits for as long as no member is available.
     async fn log_in_again(&self) -> Result<(), RequestError> {
         loop {

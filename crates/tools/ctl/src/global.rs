@@ -129,9 +129,16 @@ pub(crate) async fn connect(call: &mut Call) -> Outcome<Client> {
     Client::connect(&settings(call)?).await
 }
 
-/// Connects for a command that has no timeout.
+/// Connects within `--command-timeout`, for a command that then waits for the member's response.
 pub(crate) async fn connect_unbounded(call: &mut Call) -> Outcome<Client> {
-    Client::connect_unbounded(&settings(call)?).await
+    reach(&settings(call)?).await
+}
+
+/// Like [`connect_unbounded`], for a command that has already read its settings.
+pub(crate) async fn reach(settings: &Settings) -> Outcome<Client> {
+    let client = Client::connect_unbounded(settings).await?;
+    client.await_connection(settings.command_timeout).await?;
+    Ok(client)
 }
 
 fn is_watch(call: &Call) -> bool {

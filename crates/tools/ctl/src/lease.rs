@@ -66,6 +66,8 @@ static KEEP_ALIVE: Command = Command {
     name: "keep-alive",
     usage: "[options] <leaseID>",
     short: "Renew a lease repeatedly until interrupted",
+    long: "Renew a lease repeatedly until interrupted.\n\n\
+           The exit code is 2 if the lease has ended, or if no member renews it in time.",
     example: "{tool} lease keep-alive 694d77aa9e38260f",
     flags: &[Flag::bool("once", "Renew the lease once and exit")],
     run: Some(|call| Box::pin(keep_alive(call))),
@@ -130,12 +132,14 @@ async fn keep_alive(call: &mut Call) -> Outcome {
     let id = lease_id(call, "lease keep-alive command needs lease ID as argument")?;
     let settings = global::settings(call)?;
     let printer = global::printer(call);
+    let not_found = || Failure::new(failure::BAD_CONNECTION, Rejected::LeaseNotFound.text());
     let client = Client::connect_unbounded(&settings).await?;
     if call.values.bool("once") {
+        client.await_connection(settings.command_timeout).await.map_err(fail)?;
         let mut stream = Stream::open(&client, id).await.map_err(fail)?;
         let response = stream.renew(&client).await.map_err(fail)?;
         if response.ttl <= 0 {
-            return Err(Failure::new(failure::BAD_CONNECTION, Rejected::LeaseNotFound.text()));
+            return Err(not_found());
         }
         return printer.print(&Output::KeepAlive(response));
     }
@@ -152,10 +156,18 @@ async fn keep_alive(call: &mut Call) -> Outcome {
                 printer.print(&Output::KeepAlive(response))?;
             }
             Err(Lost::LoginRejected(error)) => return Err(fail(error)),
-            Err(Lost::Ended | Lost::Expired) if printer.format == Format::Simple => {
-                return print(format!("lease {id:016x} expired or revoked.\n").as_bytes());
+            Err(Lost::Ended) => {
+                if printer.format == Format::Simple {
+                    print(format!("lease {id:016x} expired or revoked.\n").as_bytes())?;
+                }
+                return Err(not_found());
             }
-            Err(Lost::Ended | Lost::Expired) => return Ok(()),
+            Err(Lost::Expired) => {
+                let cause =
+                    renewer.last_error.map_or("no member has answered".into(), |it| it.to_string());
+                let reason = format!("lease {id:016x} was not renewed, and may expire: {cause}");
+                return Err(Failure::new(failure::BAD_CONNECTION, reason));
+            }
         }
     }
 }

@@ -65,8 +65,8 @@ mod why;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::command::{Command, Group};
-use cli::failure::Failure;
+use cli::command::{Arg, Command, Group};
+use cli::failure::{BAD_ARGS, Failure, Outcome};
 use cli::{completion, help, tool};
 
 pub use client::RequestError;
@@ -157,13 +157,24 @@ pub fn has_command(name: &str) -> bool {
 /// name.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let with_hint = |failure: Failure| Failure { text: hint::add(failure.text), ..failure };
-    tool::exit(args, |line| tool::dispatch(&ROOT, line).map_err(with_hint))
+    tool::exit(args, |line| dispatch(line).map_err(with_hint))
+}
+
+fn dispatch(line: Vec<Arg>) -> Outcome {
+    let found = cli::command::find(&ROOT, line.clone());
+    let has_result_code =
+        found.is_ok_and(|(path, _)| explore::has_result_code(path[path.len() - 1]));
+    match tool::read(&ROOT, line) {
+        Ok(call) => call.map_or(Ok(()), |call| tool::perform(tool::run(call))),
+        Err(failure) if has_result_code => Err(Failure { code: BAD_ARGS, ..failure }),
+        Err(failure) => Err(failure),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cli::command::{self, Arg, Parsed};
+    use cli::command::{self, Parsed};
 
     fn words(text: &str) -> Vec<Arg> {
         text.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
@@ -252,7 +263,7 @@ mod tests {
              Run \"etcdctl options\" to list the global flags, such as --endpoints.\n"
         );
         assert_eq!(
-            help::unknown_command(&ROOT, &b"pit".to_vec()),
+            help::unknown_command(&[&ROOT], &b"pit".to_vec()),
             "unknown command \"pit\" for \"etcdctl\"\n\nDid you mean this?\n\tget\n\tput\n"
         );
     }

@@ -1,6 +1,6 @@
 //! `role`: manages roles, which are named sets of permissions.
 //!
-//! *Invariants.* As in etcdctl, these commands have no timeout: they wait until a member responds.
+//! *Invariants.* As in etcdctl, these commands wait for a connected member without a timeout.
 
 use base::key::{End, prefix_end};
 use cli::command::{Arg, Call, Command, Group, utf8};

@@ -19,7 +19,6 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 
-use super::client::Client;
 use super::global;
 use super::print::{Output, print};
 use super::{del, get, help, put};
@@ -56,7 +55,7 @@ async fn run(call: &mut Call) -> Outcome {
     let settings = global::settings(call)?;
     let prompts = call.values.bool("interactive");
     let request = read(&mut std::io::stdin().lock(), prompts).await?;
-    let client = Client::connect_unbounded(&settings).await?;
+    let client = global::reach(&settings).await?;
     let response = client.send(&rpc::kv::TXN, &request).await?;
     global::printer(call).print(&Output::Txn(response))
 }

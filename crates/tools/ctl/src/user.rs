@@ -1,6 +1,6 @@
 //! `user`: manages users, their passwords and their roles.
 //!
-//! *Invariants.* As in etcdctl, these commands have no timeout: they wait until a member responds.
+//! *Invariants.* As in etcdctl, these commands wait for a connected member without a timeout.
 
 use cli::command::{Call, Command, Group, utf8};
 use cli::failure::{Outcome, bad_args};

@@ -242,6 +242,9 @@ impl Session {
             return self.created(response).await;
         }
         if response.canceled && response.compact_revision == 0 {
+            if !response.cancel_reason.is_empty() {
+                hint::report(&format!("watch was canceled ({})", response.cancel_reason));
+            }
             self.watchers.retain(|watcher| watcher.id != Some(response.watch_id));
             return Ok(());
         }

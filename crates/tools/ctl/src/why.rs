@@ -21,7 +21,8 @@ pub(super) static WHY: Command = Command {
     usage: "<user name> <key> [get|put|del|watch]",
     short: "Explain whether a user may access a key",
     long: "Show which role allows a user to access a key, or why no role does.\n\n\
-           The default operation is get. The exit code is 1 if access is denied. Quorate only.",
+           The default operation is get. The exit code is 1 if access is denied, and it is not 0\n\
+           after an error. Quorate only.",
     example: "{tool} auth why alice /app/config put --user root",
     flags: &[Flag::bool("prefix", "Check every key that starts with <key>")],
     run: Some(|call| Box::pin(why(call))),

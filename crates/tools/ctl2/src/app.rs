@@ -8,6 +8,8 @@ use cli::failure::{self, Failure, Outcome};
 use cli::output::print;
 
 use super::command::{self, Action, Call, Command, Flag, HELP, Values};
+use super::error::plain;
+use super::node::FORMATS;
 use super::{COMMANDS, FLAGS, VERSION, help};
 
 /// etcd's name of the tool, which `--version` always prints.
@@ -133,8 +135,15 @@ fn enter(level: &Level<'_>, mut line: Vec<Arg>, global: Values) -> Outcome {
     if values.bool("help") {
         return print(help.as_bytes());
     }
-    match (&command.action, args.first()) {
-        (Action::Run(run), _) => cli::tool::perform(run(&Call { global, values, args, separated })),
+    let call = Call { global, values, args, separated };
+    if !FORMATS.contains(&call.output().as_str()) {
+        let format = call.output();
+        return Err(plain(format!(
+            "Unsupported output format: {format}; use simple, extended or json"
+        )));
+    }
+    match (&command.action, call.args.first()) {
+        (Action::Run(run), _) => cli::tool::perform(run(&call)),
         (_, Some(word)) => print(level.help_of(level.find(word)?).as_bytes()),
         (_, None) => print(level.help.as_bytes()),
     }

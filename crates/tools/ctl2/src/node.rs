@@ -11,6 +11,9 @@ use cli::failure::Outcome;
 use cli::output::print;
 use serde::{Deserialize, Serialize};
 
+/// The values of `--output`.
+pub(super) const FORMATS: [&str; 3] = ["simple", "extended", "json"];
+
 /// A successful response of the keys API.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Response {
@@ -79,25 +82,18 @@ impl Response {
         out
     }
 
-    /// Renders the response, or returns `None` if `format` is unknown.
-    fn render(&self, format: &str) -> Option<String> {
-        Some(match format {
-            "simple" => self.simple(),
+    /// Renders the response in one of [`FORMATS`].
+    fn render(&self, format: &str) -> String {
+        match format {
             "extended" => self.extended(),
             "json" => self.json(),
-            _ => return None,
-        })
+            _ => self.simple(),
+        }
     }
 
-    /// Prints the response. As in etcdctl, an unknown format prints a message but does not fail.
+    /// Prints the response in one of [`FORMATS`].
     pub(super) fn print(&self, format: &str) -> Outcome {
-        match self.render(format) {
-            Some(text) => print(text.as_bytes()),
-            None => {
-                super::report(format!("Unsupported output format: {format}"));
-                Ok(())
-            }
-        }
+        print(self.render(format).as_bytes())
     }
 }
 
@@ -111,7 +107,7 @@ mod tests {
         let mut response: Response = serde_json::from_str(body).unwrap();
         response.index = 9;
         for (format, expected) in expected {
-            expected.assert_eq(&response.render(format).unwrap());
+            expected.assert_eq(&response.render(format));
         }
     }
 

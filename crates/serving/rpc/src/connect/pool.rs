@@ -98,6 +98,13 @@ impl Pool {
     pub fn report_unreached(&self) {
         self.shared.report_unreached();
     }
+
+    /// Waits until an endpoint is connected.
+    pub async fn connected(&self) {
+        let mut states = self.shared.states.subscribe();
+        // This cannot fail, because `self` owns the sender.
+        let _ = states.wait_for(|all| all.iter().any(|state| matches!(state, Some(Ok(_))))).await;
+    }
 }
 
 impl Shared {

@@ -37,7 +37,7 @@ use crate::commands::{count, int};
 use crate::global::{Settings, rpc_failure, text_of};
 use crate::load::{Load, Measured, run};
 use crate::pace::Limits;
-use crate::report::{Section, show};
+use crate::report::{Section, outcome, print_sections};
 use crate::tally::Tally;
 use objects::{Objects, PREFIX};
 use shares::Shares;
@@ -212,9 +212,13 @@ async fn kubernetes(call: &mut Call) -> Outcome {
 
     // The events go first, lease by lease: one deletion of millions of keys would time out.
     let deleted = events::revoke(&client, &leases).await.and(delete_all(&client).await);
-    if values.bool("json") { show(call, &sections) } else { print(table(&sections).as_bytes()) }?;
+    if values.bool("json") {
+        print_sections(call, &sections)
+    } else {
+        print(table(&sections).as_bytes())
+    }?;
     let remains = |status| format!("cannot delete the keys under {PREFIX}: {}", text_of(&status));
-    deleted.map_err(remains).map_err(fail).and(ended.map(drop))
+    deleted.map_err(remains).map_err(fail).and(ended.map(drop)).and(outcome(&sections))
 }
 
 /// Orders the measurements. Those that only a flag asks for come last.

@@ -9,7 +9,7 @@ mod text;
 use std::time::{Duration, SystemTime};
 
 use cli::command::Call;
-use cli::failure::Outcome;
+use cli::failure::{Outcome, fail};
 use cli::output::print;
 
 use crate::load::Measured;
@@ -72,20 +72,23 @@ pub(crate) fn note(call: &Call, line: &str) -> Outcome {
     print(format!("{line}\n").as_bytes())
 }
 
-/// Prints the measurements of a command. If every request has failed, adds a hint on stderr.
+/// Prints the measurements of a command, and fails if a request has failed.
 pub(crate) fn show(call: &Call, sections: &[Section]) -> Outcome {
     print_sections(call, sections)?;
-    let mut errors = sections.iter().flat_map(|section| section.tally.errors.keys());
-    if sections.iter().all(|section| section.tally.latencies.count() == 0)
-        && let Some(hint) = errors.find_map(|error| crate::hint::of(error))
-    {
-        cli::output::report(hint.trim_end());
+    outcome(sections)
+}
+
+/// Fails with the most frequent error, if there is one.
+pub(crate) fn outcome(sections: &[Section]) -> Outcome {
+    let errors = sections.iter().flat_map(|section| &section.tally.errors);
+    match errors.max_by_key(|(_, count)| **count) {
+        Some((error, _)) => Err(fail(format!("requests have failed, most often with: {error}"))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Prints the measurements in the format that the flags select.
-fn print_sections(call: &Call, sections: &[Section]) -> Outcome {
+pub(crate) fn print_sections(call: &Call, sections: &[Section]) -> Outcome {
     let values = &call.values;
     if values.bool("json") {
         return print(json::object(call.command.name, sections).as_bytes());

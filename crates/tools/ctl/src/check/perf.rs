@@ -105,8 +105,9 @@ async fn conclude(
     if let Err(error) = &removed {
         print_line(format!("FAIL: Cleanup failed during key deletion: ERROR({error})"))?;
     }
+    let are_keys_left = removed.is_err();
     compact_and_defragment(call, settings, client, removed.ok()).await?;
-    let has_errors = report_errors(report)?;
+    let has_errors = report_errors(report)? || are_keys_left;
     let (lines, passed) = report.judge(rate);
     for line in lines {
         print_line(line)?;

@@ -22,6 +22,7 @@ use proto::quorate::v1::Diagnosis;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
+use crate::Collector;
 use crate::cluster::findings::{self, DETAILS, Invocation};
 use crate::cluster::render;
 use crate::cluster::status::{self, METRICS_ENDPOINTS};
@@ -35,7 +36,8 @@ pub(crate) static DOCTOR: Command = Command {
            Each incident gets its cause and the next step, the worst first. The command changes\n\
            no data, and needs no quorum. It takes up to twice --command-timeout.\n\
            The exit code is 0 if nothing needs action, 1 if something does, and 2 if the\n\
-           member list cannot be read and the members' metrics show no cause.",
+           member list cannot be read and the members' metrics show no cause, or if a missing\n\
+           permission has prevented a check.",
     example: "{tool} doctor\n\
               {tool} doctor --details\n\
               {tool} doctor -w json\n\
@@ -113,9 +115,13 @@ async fn run(call: &mut Call) -> Outcome {
 
 fn exit_code(summary: &Summary, diagnosis: &Diagnosis) -> u8 {
     let has_answer = summary.members.iter().any(|it| it.status.is_some());
+    let is_denied = diagnosis.checks.iter().any(|check| {
+        Collector::is_denial(&check.reason) || check.reason.contains("needs the role root")
+    });
+    let is_cut = !has_answer || summary.inspection.list_error.is_some() || is_denied;
     match has_answer && diagnosis.findings.iter().any(needs_action) {
         true => failure::ERROR,
-        false if !has_answer || summary.inspection.list_error.is_some() => failure::BAD_CONNECTION,
+        false if is_cut => failure::BAD_CONNECTION,
         false => 0,
     }
 }

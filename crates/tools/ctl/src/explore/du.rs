@@ -18,8 +18,8 @@ pub(crate) static DU: Command = Command {
     long: "Show the space that each entry of one level takes, and the largest keys.\n\n\
            LIVE is the size of the current keys and values. HISTORY is the size of the old\n\
            versions and deletions, which a compaction frees; etcd does not reveal it. The prefix\n\
-           is completed as for ls. The exit code is 1 if no key has the prefix, and 2 after an\n\
-           error.",
+           is completed as for ls.\n\
+           The exit code is 1 if no key has the prefix, and 2 or higher after an error.",
     example: "{tool} du\n\
               {tool} du /registry --limit 10 --largest 20",
     group: Group::KeyValue,
@@ -68,6 +68,7 @@ async fn run(call: &mut Call) -> Outcome {
     } else if usage.total_entries > 0 {
         context.print(&table(&context, &usage))?;
     }
+    context.require_all(&prefix).await?;
     if usage.total_entries == 0 { ls::no_keys(&context, &prefix) } else { Ok(()) }
 }
 

@@ -15,7 +15,8 @@ pub(crate) static FIND: Command = Command {
     short: "Search keys or values for a text or a regular expression",
     long: "Search keys or values for a text or a regular expression.\n\n\
            Each line has a key. If its value matches, an excerpt follows in quotes. All pages\n\
-           are read at one revision. The exit code is 1 if nothing matches, and 2 after an error.",
+           are read at one revision.\n\
+           The exit code is 1 if nothing matches, and 2 or higher after an error.",
     example: "{tool} find nginx\n\
               {tool} find -i password --values --prefix /app/\n\
               {tool} find --regex 'node-[0-9]+$'",
@@ -108,6 +109,7 @@ async fn run(call: &mut Call) -> Outcome {
     if !request.start.is_empty() {
         context.note("The search has stopped at --limit.");
     }
+    context.require_all(&request.prefix).await?;
     if found > 0 { Ok(()) } else { Err(super::nothing(&no_match(&request, searched), &[])) }
 }
 

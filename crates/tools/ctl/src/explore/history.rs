@@ -21,7 +21,8 @@ pub(crate) static HISTORY: Command = Command {
     long: "Show the changes of a key, newest first, with the lines that differ.\n\n\
            The history includes deletions, and reaches back to the last compaction. Kubernetes\n\
            objects are shown as YAML, and other binary values by size; -w json has the complete\n\
-           values. The exit code is 1 if the key has no history, and 2 after an error.",
+           values.\n\
+           The exit code is 1 if the key has no history, and 2 or higher after an error.",
     example: "{tool} history /app/config\n\
               {tool} history /app/config --limit 3",
     group: Group::KeyValue,

@@ -15,7 +15,8 @@ pub(crate) static LS: Command = Command {
     long: "List one level of the key tree, with the number of keys below each entry.\n\n\
            If there are keys below the prefix and a separator, that level is listed. Without a\n\
            prefix, the level / is listed if all keys start with it. All pages are read at one\n\
-           revision. The exit code is 1 if no key has the prefix, and 2 after an error.",
+           revision.\n\
+           The exit code is 1 if no key has the prefix, and 2 or higher after an error.",
     example: "{tool} ls\n\
               {tool} ls /registry/pods\n\
               {tool} ls user: --separator : -w json",
@@ -80,16 +81,17 @@ async fn run(call: &mut Call) -> Outcome {
     if !request.start.is_empty() {
         context.note("There are more entries than --limit allows.");
     }
+    context.require_all(&request.prefix).await?;
     if listed == 0 { no_keys(&context, &request.prefix) } else { Ok(()) }
 }
 
 /// Reports that no key has `prefix`. An empty store is not a failure.
 pub(super) fn no_keys(context: &Context, prefix: &[u8]) -> Outcome {
     if prefix.is_empty() {
-        context.note("There are no keys that you may read.");
+        context.note("There are no keys.");
         return Ok(());
     }
-    let message = format!("No key that you may read starts with {}.", context.show(prefix));
+    let message = format!("No key starts with {}.", context.show(prefix));
     Err(super::nothing(&message, prefix))
 }
 

@@ -3,7 +3,7 @@
 //!
 //! *Invariants.* Stored bytes reach a terminal only through [`text`]. `--command-timeout` applies
 //! to each request, not to the command. As with grep, the exit code is 1 if nothing was found, and
-//! 2 after an error, including one in writing the output.
+//! higher after an error, including a failed output and a result that permissions have cut.
 //!
 //! *Absent.* The difference between Quorate and etcd, which crate `explore` hides.
 
@@ -24,7 +24,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cli::bar::{Bar, Unit};
-use cli::command::Call;
+use cli::command::{Call, Command};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use cli::output::{Format, print, report, unsupported};
@@ -125,6 +125,27 @@ impl Context {
         self.bar.suspend(|| report(line));
     }
 
+    /// Fails if the caller may read only a part of `prefix`, so that a printed result may lack keys.
+    async fn require_all(&self, prefix: &[u8]) -> Outcome {
+        match self.explorer.subtree(prefix, 0, self.is_serializable).await {
+            Ok(subtree) if !subtree.is_restricted => Ok(()),
+            Err(status) if explore::code_of(&status) != Code::PermissionDenied => {
+                Err(failed(status))
+            }
+            _ => Err(self.restricted("the result is incomplete", prefix)),
+        }
+    }
+
+    /// The failure for a caller who may read only a part of `prefix`.
+    fn restricted(&self, consequence: &str, prefix: &[u8]) -> Failure {
+        let reason = format!(
+            "{consequence}: you may read only a part of the prefix {}; name a prefix that your \
+             roles cover, or log in as another user",
+            self.show(prefix)
+        );
+        Failure::new(failure::BAD_CONNECTION, reason)
+    }
+
     /// Returns the prefix whose level the user means: `/registry` usually stands for `/registry/`,
     /// and the empty prefix for `/` if all keys start with that. `level` has the typed prefix.
     async fn directory(&self, call: &Call, level: &ListRequest) -> Outcome<Bytes> {
@@ -200,6 +221,11 @@ fn failed(status: Status) -> Failure {
         _ => "",
     };
     Failure::new(failure::BAD_CONNECTION, format!("{}{remedy}", status.message()))
+}
+
+/// Whether `command` uses the exit code 1 for a result, so that no error may have that code.
+pub(crate) fn has_result_code(command: &Command) -> bool {
+    [&DU, &EXPORT, &FIND, &HISTORY, &IMPORT, &LS].iter().any(|it| std::ptr::eq(*it, command))
 }
 
 /// Changes the general exit code 1 to 2, because these commands use 1 for a result.

@@ -77,7 +77,7 @@ async fn run(call: &mut Call) -> Outcome {
         };
         context.print(&out)?;
     }
-    Ok(())
+    context.require_all(&request.prefix).await
 }
 
 fn tables(context: &Context, report: &TopResponse, screen: Screen) -> String {

@@ -57,12 +57,14 @@ pub(crate) struct Renewer {
     /// The stream that carried the last renewal.
     stream: Option<Stream>,
     due: Instant,
+    /// The error of the last attempt that failed since the last renewal.
+    pub(super) last_error: Option<RequestError>,
 }
 
 impl Renewer {
     /// Creates a renewer whose first renewal is due at once.
     pub(crate) fn new(client: Rc<Client>, id: i64) -> Renewer {
-        Renewer { client, id, stream: None, due: Instant::now() }
+        Renewer { client, id, stream: None, due: Instant::now(), last_error: None }
     }
 
     /// Waits until the next renewal is due, and tries it until `deadline`.
@@ -75,6 +77,7 @@ impl Renewer {
         let mut attempts = FuturesUnordered::from_iter([attempt(self.stream.take(), false)]);
         let patience = deadline.saturating_duration_since(Instant::now()) / RENEWALS_PENDING_MAX;
         let mut lost = Lost::Expired;
+        self.last_error = None;
         let (stream, response, since) = loop {
             tokio::select! {
                 biased;
@@ -82,8 +85,11 @@ impl Renewer {
                 Some(done) = attempts.next() => match done {
                     Ok(renewed) => break renewed,
                     // As in etcdctl, every error is retried, because giving up ends the lease.
-                    Err(cause) => {
-                        lost = cause;
+                    Err(failed) => {
+                        (lost, self.last_error) = match failed {
+                            Failed::Login(error) => (Lost::LoginRejected(error), None),
+                            Failed::Renewal(error) => (Lost::Expired, Some(error)),
+                        };
                         attempts.push(attempt(None, true));
                     }
                 },
@@ -101,22 +107,28 @@ impl Renewer {
     }
 }
 
+/// The step at which an attempt has failed.
+enum Failed {
+    Login(RequestError),
+    Renewal(RequestError),
+}
+
 /// Sends one renewal, on a new stream unless there is one. Also returns when it was sent.
 async fn attempt(
     client: &Client,
     id: i64,
     stream: Option<Stream>,
     has_failed: bool,
-) -> Result<(Stream, pb::LeaseKeepAliveResponse, Instant), Lost> {
+) -> Result<(Stream, pb::LeaseKeepAliveResponse, Instant), Failed> {
     if has_failed {
-        client.recover().await.map_err(Lost::LoginRejected)?;
+        client.recover().await.map_err(Failed::Login)?;
     }
     let since = Instant::now();
     let mut stream = match stream {
         Some(stream) => stream,
-        None => Stream::open(client, id).await.map_err(|_| Lost::Expired)?,
+        None => Stream::open(client, id).await.map_err(Failed::Renewal)?,
     };
-    let response = stream.renew(client).await.map_err(|_| Lost::Expired)?;
+    let response = stream.renew(client).await.map_err(Failed::Renewal)?;
     Ok((stream, response, since))
 }
 

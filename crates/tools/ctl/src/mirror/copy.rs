@@ -24,6 +24,7 @@ use tonic::Code;
 use super::apply::{commit, delete, put};
 use super::{DESTINATION, Interrupt, Mirror, REQUEST_TIME_MAX, SOURCE, log};
 use crate::client::{Client, RequestError, bounded};
+use crate::explore::text::count;
 
 /// The target size of a page.
 const PAGE_BYTES: usize = 4 << 20;
@@ -47,11 +48,16 @@ pub(super) async fn copy(
     let revision = theirs.revision_first;
     theirs.revision = revision;
     let mut ours = Pages::new(destination, mirror.map.destination());
-    ours.is_done = !mirror.map.owns_destination();
+    let mut is_compared = mirror.map.owns_destination();
+    ours.is_done = !is_compared;
     match ours.fill().await {
         Ok(()) => {}
         Err(RequestError::Status(status)) if code_of(&status) == Code::PermissionDenied => {
-            ours.is_done = true;
+            if mirror.prunes {
+                let reason = "--prune needs the permission to read the destination's keys";
+                return Err(Interrupt::End(failure::fail(reason)));
+            }
+            (ours.is_done, is_compared) = (true, false);
             log("the destination cannot be read: everything is written, nothing removed", &[]);
         }
         Err(error) => return Err(Interrupt::of(DESTINATION, error)),
@@ -69,13 +75,24 @@ pub(super) async fn copy(
     } else if !is_sorted {
         // The two sides cannot be compared in step, so every key is written.
         ours.page.clear();
-        ours.is_done = true;
+        (ours.is_done, is_compared) = (true, false);
     }
     if mirror.prunes && !mirror.is_known.get() && !ours.page.is_empty() {
         refuse_foreign(mirror, source, destination, revision).await?;
     }
     mirror.is_known.set(true);
+    let is_repeated = mirror.has_copied.replace(true);
     let extra = equalize(mirror, theirs, ours).await?;
+    if is_repeated && !mirror.prunes && (extra > 0 || !is_compared) {
+        let found = match is_compared {
+            true => format!("has {} that the source lacks", count(extra.cast_signed(), "key")),
+            false => "cannot be compared with the source".to_owned(),
+        };
+        return Err(Interrupt::End(failure::fail(format!(
+            "the mirror had to copy again and may have missed deletions: the destination {found}; \
+             remove outdated keys there, or start the mirror with --prune"
+        ))));
+    }
     if extra > 0 {
         let may_prune = mirror.map.owns_destination() && !mirror.is_within_source.get();
         let message = match (mirror.prunes, may_prune) {

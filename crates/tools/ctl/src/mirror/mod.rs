@@ -10,7 +10,8 @@
 //!
 //! *Invariants.* After the copy, every change of the source reaches the destination in order. A
 //! write with an unknown outcome is repeated. A copy removes keys only with `--prune`, and only in
-//! the range that belongs to the mirror; see [`Map::owns_destination`].
+//! the range that belongs to the mirror; see [`Map::owns_destination`]. Without `--prune`,
+//! the mirror fails rather than continue with keys whose deletion it may have missed.
 //!
 //! *Absent.* Leases: a mirrored key has no lease, as with etcdctl.
 //!
@@ -127,6 +128,7 @@ async fn run(call: &mut Call) -> Outcome {
         copies: revision <= 1,
         prunes,
         begun: Cell::new(false),
+        has_copied: Cell::new(false),
         is_known: Cell::new(false),
         is_within_source: Cell::new(false),
         source_seen: Cell::new(None),
@@ -199,6 +201,8 @@ struct Mirror {
     prunes: bool,
     /// Whether both sides have been connected to.
     begun: Cell<bool>,
+    /// Whether a copy has begun, whose keys the source may have deleted since.
+    has_copied: Cell<bool>,
     /// Whether the destination's range is known to be this mirror's.
     is_known: Cell<bool>,
     /// Whether both sides are one cluster, in which their ranges overlap.

@@ -35,7 +35,7 @@ Describe a data directory or one of its files, and list any damage.
 
 The argument is a data directory, a WAL directory, a .wal or .snap file, a database, or a saved
 snapshot. Nothing is written, but the member must be stopped. The output formats are simple and
-json. The exit code is 1 if anything is damaged. Quorate only.",
+json. The exit code is 1 if anything is damaged or cannot be read. Quorate only.",
     example: "\
 {tool} inspect default.etcd
 # Inspect only the log, with output for a script

@@ -28,7 +28,8 @@ pub(crate) static EXPORT: Command = Command {
     long: "Write the keys with a prefix to a file, or to stdout, for the import command.\n\n\
            The file has the exact keys and values of one revision, as lines of JSON. It marks the\n\
            keys that have a lease, but has neither the leases nor the history. The prefix \"\"\n\
-           selects all keys. The exit code is 1 if no key has the prefix, and 2 after an error.",
+           selects all keys.\n\
+           The exit code is 1 if no key has the prefix, and 2 or higher after an error.",
     example: "{tool} export /app/ app.jsonl\n\
               {tool} export /app/ before.jsonl --rev 1200\n\
               {tool} export /app/ rescued.jsonl --consistency s",
@@ -57,11 +58,14 @@ async fn run(call: &mut Call) -> Outcome {
     let context = Context::open(call, "Exporting").await?;
     let mark = if is_merged { "# " } else { "" };
     let subtree = context.explorer.subtree(&prefix, revision, context.is_serializable);
-    let subtree = subtree.await.map_err(failed)?.sorted().await.map_err(failed)?;
+    let subtree = subtree.await.map_err(failed)?;
+    if subtree.is_restricted {
+        return Err(context.restricted("nothing was exported", &prefix));
+    }
+    let subtree = subtree.sorted().await.map_err(failed)?;
     if subtree.keys == 0 {
         let shown = context.show(&prefix);
-        let message =
-            format!("Nothing was exported: no key that you may read starts with {shown}.");
+        let message = format!("Nothing was exported: no key starts with {shown}.");
         return Err(nothing(&message, &prefix));
     }
     let export = Export { context: &context, subtree: &subtree, prefix: &prefix };
@@ -73,9 +77,6 @@ async fn run(call: &mut Call) -> Outcome {
     context.note(&format!("{mark}Exported {keys} as of revision {}.", subtree.revision));
     if leased > 0 {
         context.note(&format!("{mark}Keys with a lease, which import skips by default: {leased}."));
-    }
-    if subtree.is_restricted {
-        context.note("Warning: you may read only a part of this prefix; the rest is left out.");
     }
     Ok(())
 }

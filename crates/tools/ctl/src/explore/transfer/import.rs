@@ -33,7 +33,8 @@ pub(crate) static IMPORT: Command = Command {
     long: "Write the keys of an export to the cluster. The file - is stdin.\n\n\
            The entire file is checked first. Then the changes are listed, and are made after you\n\
            confirm them. Keys that are not in the file stay. A key that is written or deleted\n\
-           after the preview is skipped, and the exit code is then 1; after an error, it is 2.\n\
+           after the preview is skipped, and the exit code is then 1. It is 3 for an unreadable\n\
+           or invalid file, and 2 or higher after another error.\n\
            The changes are made in several transactions, not atomically. It is safe to repeat\n\
            the command.\n\n\
            A key that had a lease is skipped, because it would never expire. A key that has a\n\
