@@ -7,7 +7,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::command::Command;
+use cli::command::{Args, Command};
 use cli::flag::Flag;
 use proxies::tcpproxy::{Settings, Tls};
 
@@ -43,6 +43,7 @@ static START: Command = Command {
         Flag::text("client-trusted-ca-file", "", "Require client certificates signed by this CA"),
     ],
     // `main` starts the proxy with the settings that `read` returns.
+    args: Args::AtMost(0),
     run: Some(|_| Box::pin(async { Ok(()) })),
     ..Command::EMPTY
 };

@@ -7,7 +7,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::command::Command;
+use cli::command::{Args, Command};
 use cli::flag::{Flag, Kind};
 use proxies::grpcproxy::{ClientTls, Settings, TlsOptions};
 
@@ -83,6 +83,7 @@ static START: Command = Command {
         ),
     ],
     // `main` starts the proxy with the settings that `read` returns.
+    args: Args::AtMost(0),
     run: Some(|_| Box::pin(async { Ok(()) })),
     ..Command::EMPTY
 };

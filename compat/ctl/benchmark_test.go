@@ -119,7 +119,7 @@ func TestBenchmarkOutputMatchesEtcd(t *testing.T) {
 		{"range --prefix --total=10 --stream", 10},
 		{"range --prefix --total=10 --paginate", 10},
 		{"txn-put --total=50 --txn-ops=3 --key-space-size=10 --clients=4", 50},
-		{"txn-mixed --total=200 --rw-ratio=0.5 --clients=8 key", 200},
+		{"txn-mixed --total=200 --rw-ratio=0.5 --clients=8", 200},
 		{"watch --streams=3 --watch-per-stream=4 --put-total=10 --watched-key-total=2", 12 + 120},
 		{"watch-latency --streams=2 --watchers-per-stream=3 --put-total=10", 10 + 60},
 		{"watch-get --watchers=200 --streams=2", -1},

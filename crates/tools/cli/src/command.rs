@@ -51,6 +51,8 @@ pub enum Style {
 pub enum Args {
     /// Any number; the command validates its arguments itself.
     Any,
+    /// At most this number; the command rejects too few itself.
+    AtMost(usize),
     /// Exactly this number.
     Exactly(usize),
     /// Exactly one argument, which must be in this list.
@@ -60,7 +62,7 @@ pub enum Args {
 impl Args {
     fn check(self, path: &[&'static Command], args: &[Arg]) -> Result<(), String> {
         let count = match self {
-            Args::Any => return Ok(()),
+            Args::Any | Args::AtMost(_) => return Ok(()),
             Args::Exactly(count) => count,
             Args::OneOf(_) => 1,
         };
@@ -181,6 +183,19 @@ pub struct Call {
 }
 
 impl Call {
+    /// Fails if there are more arguments than [`Args::AtMost`] allows. The error does not repeat
+    /// them, because one may be a part of a secret.
+    pub fn reject_surplus(&self) -> Outcome {
+        match self.command.args {
+            Args::AtMost(max) if self.args.len() > max => Err(failure::bad_args(format!(
+                "too many arguments: {} takes {}; put quotes around a value that has spaces",
+                self.command.name,
+                if max == 0 { "only flags".to_owned() } else { format!("at most {max}") }
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// The positional arguments, of which there must be `N`. `reason` is the error for any other
     /// number.
     pub fn exactly<const N: usize>(&self, reason: impl Display) -> Outcome<&[Arg; N]> {

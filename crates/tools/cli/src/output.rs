@@ -1,11 +1,14 @@
 //! Accesses the standard streams, and defines the formats of `--write-out`.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
 
 use base::go;
 
 use crate::failure::{self, Failure, Outcome, bad_args};
 use crate::flag::{Flag, Values};
+
+/// More white space than this after the input of a command counts as further input.
+const BLANK_BYTES_MAX: usize = 64 << 10;
 
 /// A value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,10 +82,31 @@ pub fn warn_unless_private(path: &std::path::Path) {
     }
 }
 
-/// Reads all of stdin. Returns `None` if stdin is empty or cannot be read.
-pub fn read_stdin() -> Option<Vec<u8>> {
+/// Reads all of stdin.
+pub fn read_stdin() -> Outcome<Vec<u8>> {
     let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes).is_ok_and(|count| count > 0).then_some(bytes)
+    io::stdin().read_to_end(&mut bytes).map_err(|error| not_read(&error))?;
+    Ok(bytes)
+}
+
+/// Whether stdin has more than white space left. A terminal is not read, because its input has no
+/// end.
+pub fn has_more_input() -> Outcome<bool> {
+    if io::stdin().is_terminal() {
+        return Ok(false);
+    }
+    for (count, byte) in io::stdin().lock().bytes().enumerate() {
+        let byte = byte.map_err(|error| not_read(&error))?;
+        // In UTF-16, a null byte accompanies each character of white space.
+        if count >= BLANK_BYTES_MAX || !(byte.is_ascii_whitespace() || byte == 0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn not_read(error: &io::Error) -> Failure {
+    Failure::new(failure::ERROR, format!("read /dev/stdin: {}", go::error_text(error)))
 }
 
 /// Prints the version in the format of etcd's tool with the name `tool`.

@@ -5,8 +5,8 @@
 //! after the prompt is unchanged.
 //!
 //! *Contract.* `speakeasy` as etcdctl v3.7 uses it. The prompt and a newline go to stdout, one line
-//! is read from stdin, and surrounding whitespace is removed. A signal has the same effect as
-//! Ctrl-C. Without a terminal etcdctl also prints an error from `stty`; this module does not.
+//! is read from stdin, and a login removes the white space around it. A signal has the same effect
+//! as Ctrl-C. Without a terminal etcdctl also prints an error from `stty`; this module does not.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd as _;
@@ -19,7 +19,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use crate::command::utf8;
 use crate::failure::{self, Failure, Outcome};
 
-/// A longer password is truncated to this length.
+/// A longer line is rejected.
 const PASSWORD_BYTES_MAX: usize = 64 << 10;
 /// The exit code when Ctrl-C or a signal interrupts the prompt.
 const INTERRUPTED: u8 = 255;
@@ -58,12 +58,12 @@ pub fn prompt(prompt: &str) -> Outcome<String> {
     Ok(utf8(&read(prompt)?).map_err(as_login_failure)?.trim().to_owned())
 }
 
-/// Prompts for the password to log in with. If stdin starts with the byte order mark of UTF-8, the
-/// second result is the password with that mark, which etcdctl would have set from the same input.
+/// Prompts for the password to log in with. If the line has white space around it or the byte order
+/// mark of UTF-8, the second result is the entire line, which may be the password too.
 pub fn prompt_for_login(prompt: &str) -> Outcome<(String, Option<String>)> {
     let line = read(prompt)?;
     let shown = decode(&line).map_err(as_login_failure)?.trim().to_owned();
-    let literal = std::str::from_utf8(&line).ok().map(str::trim).filter(|it| *it != shown);
+    let literal = std::str::from_utf8(&line).ok().map(without_line_end).filter(|it| *it != shown);
     Ok((shown, literal.map(str::to_owned)))
 }
 
@@ -76,17 +76,43 @@ pub fn decode(line: &[u8]) -> Outcome<String> {
     platform::text::decode(line).or_else(|_| utf8(line))
 }
 
-/// Reads the first line of stdin with its line feed, without a prompt. Read errors end the line.
-pub fn first_line() -> Vec<u8> {
-    raw_line(Unbuffered).unwrap_or_default()
+/// The password that `line` sets. White space around it is rejected, because a prompt for the login
+/// removes that.
+pub fn to_set(line: &str) -> Outcome<String> {
+    let password = without_line_end(line);
+    if password != password.trim() {
+        return Err(failure::bad_args("the password starts or ends with white space; remove that"));
+    }
+    Ok(password.to_owned())
+}
+
+fn without_line_end(line: &str) -> &str {
+    line.trim_end_matches(['\r', '\n'])
+}
+
+/// Fails if stdin has more text after the line of a new password, which may be a part of it.
+pub fn reject_more_lines() -> Outcome {
+    if crate::output::has_more_input()? {
+        return Err(failure::bad_args("stdin has several lines; put the password on one line"));
+    }
+    Ok(())
+}
+
+/// Reads the first line of stdin with its line feed, without a prompt.
+pub fn first_line() -> Outcome<Vec<u8>> {
+    raw_line(Unbuffered).map_err(failed)
+}
+
+fn failed(error: io::Error) -> Failure {
+    failure::fail(format!("failed during password entry: {}", go::error_text(&error)))
+}
+
+fn too_long() -> io::Error {
+    io::Error::other(format!("the line is longer than {PASSWORD_BYTES_MAX} bytes"))
 }
 
 /// Shows the prompt and reads a line from stdin.
 pub fn read(prompt: &str) -> Outcome<Vec<u8>> {
-    let failed = |error: io::Error| {
-        let error = go::error_text(&error);
-        Failure::new(failure::ERROR, format!("failed during password entry: {error}"))
-    };
     let read = match tcgetattr(io::stdin()) {
         Ok(before) => {
             // A signal handler is not used, because the previous action could not be restored.
@@ -125,7 +151,10 @@ fn disable_echo(before: &Termios) -> io::Result<()> {
 /// byte by byte, because the command may need the rest of stdin.
 fn raw_line(mut stdin: impl Read) -> io::Result<Vec<u8>> {
     let (mut line, mut byte) = (Vec::new(), [0]);
-    while line.len() < PASSWORD_BYTES_MAX && stdin.read(&mut byte)? > 0 {
+    while stdin.read(&mut byte)? > 0 {
+        if line.len() >= PASSWORD_BYTES_MAX {
+            return Err(too_long());
+        }
         line.push(byte[0]);
         let end: &[u8] = match line[..] {
             [0xff, 0xfe, ..] => b"\n\0",
@@ -143,7 +172,7 @@ fn raw_line(mut stdin: impl Read) -> io::Result<Vec<u8>> {
 fn typed_line(mut stdin: impl Read) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let mut byte = [0];
-    while line.len() < PASSWORD_BYTES_MAX {
+    loop {
         match stdin.read(&mut byte) {
             Ok(0) => break,
             Ok(_) => {}
@@ -154,6 +183,7 @@ fn typed_line(mut stdin: impl Read) -> io::Result<Option<Vec<u8>>> {
             Key::End => break,
             Key::Interrupt => return Ok(None),
             Key::Ignored => {}
+            Key::Text(_) if line.len() >= PASSWORD_BYTES_MAX => return Err(too_long()),
             Key::Text(byte) => line.push(byte),
             Key::EraseAll => line.clear(),
             Key::Erase => {
@@ -200,6 +230,14 @@ mod tests {
             let line = raw_line(&bytes[..]).unwrap();
             assert_eq!(decode(&line), Ok("\u{10a}\u{a05}\u{100}\r\n".to_owned()));
         }
+    }
+
+    #[test]
+    fn a_password_is_never_shortened() {
+        let long = vec![b'x'; PASSWORD_BYTES_MAX + 1];
+        assert!(raw_line(&long[..]).is_err() && typed_line(&long[..]).is_err());
+        assert_eq!(to_set("two words\r\n"), Ok("two words".to_owned()));
+        assert!(to_set(" before\n").is_err() && to_set("after\t\n").is_err());
     }
 
     #[test]

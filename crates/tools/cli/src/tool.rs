@@ -124,7 +124,9 @@ fn interpret(root: &'static Command, line: Vec<Arg>) -> Outcome<Result<Call, Str
     let (path, args) =
         command::find(root, line.clone()).map_err(|word| unknown_command(&[root], &word))?;
     match command::parse(&path, line, args) {
-        Ok(Parsed::Call(call)) if call.command.run.is_some() => Ok(Ok(call)),
+        Ok(Parsed::Call(call)) if call.command.run.is_some() => {
+            call.reject_surplus().map(|()| Ok(call))
+        }
         Ok(Parsed::Call(call)) if !call.args.is_empty() => {
             Err(unknown_command(&path, &call.args[0]))
         }

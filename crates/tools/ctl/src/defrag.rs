@@ -1,7 +1,7 @@
 //! `defrag`: returns the unused space in a member's database file to the file system.
 
 use base::go;
-use cli::command::{Call, Command, Group};
+use cli::command::{Args, Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
@@ -22,6 +22,7 @@ pub(crate) static DEFRAG: Command = Command {
         "cluster",
         "Defragment every member of the cluster, not only --endpoints",
     )],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

@@ -11,7 +11,7 @@ use proto::etcdserverpb as pb;
 
 use super::global;
 use super::print::Output;
-use super::range::{select, widening};
+use super::range::{reject_empty_prefix, select, widening};
 
 /// How long the user has to interrupt the deletion of a range without `--range`.
 const WARNING_TIME: Duration = Duration::from_secs(2);
@@ -47,7 +47,9 @@ async fn run(call: &mut Call) -> Outcome {
 /// `--range`, prints a warning and waits so that the user can interrupt.
 pub(crate) async fn request(values: &Values, args: &[Arg]) -> Outcome<pb::DeleteRangeRequest> {
     let ([key] | [key, _]) = args else { return Err(bad_args(USAGE)) };
-    let (key, range_end) = select(key, args.get(1), widening(values)?)?;
+    let flags = widening(values)?;
+    reject_empty_prefix(values, key, "delete")?;
+    let (key, range_end) = select(key, args.get(1), flags)?;
     if args.len() > 1 && !values.bool("range") {
         report(format!(
             "Warning: Keys between {} and {} will be deleted. Please interrupt the command within \

@@ -1,6 +1,6 @@
 //! `downgrade`: lowers the version of the cluster.
 
-use cli::command::{Call, Command, Group};
+use cli::command::{Args, Call, Command, Group};
 use cli::failure::{Outcome, bad_args};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
@@ -39,6 +39,7 @@ static CANCEL: Command = Command {
     name: "cancel",
     short: "Stop a downgrade that is in progress",
     example: "{tool} downgrade cancel",
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(run(call, DowngradeAction::Cancel))),
     ..Command::EMPTY
 };

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use cli::command::{Call, Command, Group};
+use cli::command::{Args, Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::Flag;
 use cli::output::report;
@@ -29,6 +29,7 @@ static HEALTH: Command = Command {
     name: "health",
     short: "Check that each member can serve reads and has no alarm",
     example: "{tool} endpoint health --cluster",
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(health(call))),
     ..Command::EMPTY
 };
@@ -40,6 +41,7 @@ static STATUS: Command = Command {
            The default output has one comma-separated line per member. Use -w table to see\n\
            the names of the columns.",
     example: "{tool} endpoint status --cluster -w table",
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(status(call))),
     ..Command::EMPTY
 };
@@ -49,6 +51,7 @@ static HASHKV: Command = Command {
     short: "Print a hash of each member's keyspace, to compare members",
     example: "{tool} endpoint hashkv --cluster --rev 1000",
     flags: &[Flag::int("rev", "Hash the history up to this revision; 0 means the current one")],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(hash_kv(call))),
     ..Command::EMPTY
 };

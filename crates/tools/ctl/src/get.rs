@@ -1,6 +1,6 @@
 //! `get`: reads a key or a range of keys.
 
-use cli::command::{Arg, Call, Command, Group};
+use cli::command::{Arg, Args, Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::{Flag, Values};
 use proto::etcdserverpb as pb;
@@ -46,6 +46,7 @@ pub(crate) static GET: Command = Command {
         Flag::int("max-mod-rev", "Skip keys last changed after this revision"),
         Flag::bool("stream", "Receive the result in chunks, for very large ranges"),
     ],
+    args: Args::AtMost(2),
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use base::go;
-use cli::command::{Call, Command, Group};
+use cli::command::{Args, Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::Rejected;
@@ -58,6 +58,7 @@ static LIST: Command = Command {
     name: "list",
     short: "List the IDs of all leases",
     example: "{tool} lease list",
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(list(call))),
     ..Command::EMPTY
 };

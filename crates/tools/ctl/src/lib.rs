@@ -65,7 +65,7 @@ mod why;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::command::{Arg, Command, Group};
+use cli::command::{Arg, Args, Command, Group};
 use cli::failure::{BAD_ARGS, Failure, Outcome};
 use cli::{completion, help, tool};
 
@@ -144,6 +144,7 @@ static OPTIONS: Command = Command {
     name: "options",
     short: "List the flags that every command accepts",
     group: Group::Utility,
+    args: Args::AtMost(0),
     run: Some(|_| Box::pin(async { print(help::options(&ROOT).as_bytes()) })),
     ..Command::EMPTY
 };

@@ -1,7 +1,7 @@
 //! `member`: lists, adds, removes, updates and promotes the members of a cluster.
 
 use base::go;
-use cli::command::{Call, Command, Group};
+use cli::command::{Args, Call, Command, Group};
 use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::Flag;
 use net::Url;
@@ -70,6 +70,7 @@ static LIST: Command = Command {
         "l",
         "l (linearizable) needs a quorum; s (serializable) may be stale",
     )],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(list(call))),
     ..Command::EMPTY
 };

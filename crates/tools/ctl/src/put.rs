@@ -1,7 +1,7 @@
 //! `put`: writes a key.
 
 use base::go;
-use cli::command::{Arg, Call, Command, Group};
+use cli::command::{Arg, Args, Call, Command, Group};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Values};
 use cli::output::read_stdin;
@@ -29,12 +29,13 @@ pub(crate) static PUT: Command = Command {
         Flag::bool("ignore-value", "Keep the current value, and change only the lease"),
         Flag::bool("ignore-lease", "Keep the current lease, and change only the value"),
     ],
+    args: Args::AtMost(2),
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let request = request(&call.values, &call.args, || read_stdin().unwrap_or_default())?;
+    let request = request(&call.values, &call.args, read_stdin)?;
     let client = global::connect(call).await?;
     let response = client.send(&rpc::kv::PUT, &request).await?;
     global::printer(call).print(&Output::Put(response))
@@ -45,7 +46,7 @@ async fn run(call: &mut Call) -> Outcome {
 pub(crate) fn request(
     values: &Values,
     args: &[Arg],
-    stdin: impl FnOnce() -> Arg,
+    stdin: impl FnOnce() -> Outcome<Arg>,
 ) -> Outcome<pb::PutRequest> {
     const USAGE: &str = "put command needs 1 argument and input from stdin or 2 arguments";
     let key = args.first().ok_or_else(|| bad_args(USAGE))?;
@@ -56,7 +57,7 @@ pub(crate) fn request(
         }
         Some(value) => value.clone(),
         None if ignore_value => Vec::new(),
-        None => Some(stdin()).filter(|value| !value.is_empty()).ok_or_else(|| bad_args(USAGE))?,
+        None => Some(stdin()?).filter(|value| !value.is_empty()).ok_or_else(|| bad_args(USAGE))?,
     };
     let lease = go::parse_int(values.text("lease"), 16)
         .map_err(|error| bad_args(format!("bad lease ID ({error}), expecting ID in Hex")))?;

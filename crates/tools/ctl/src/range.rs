@@ -42,6 +42,17 @@ pub(crate) fn select(key: &Arg, end: Option<&Arg>, flags: (bool, bool)) -> Outco
     Ok((key.into(), range_end.into()))
 }
 
+/// Fails for `--prefix` with an empty key, which an unset variable gives. `verb` names what would
+/// happen to every key.
+pub(crate) fn reject_empty_prefix(values: &Values, key: &[u8], verb: &str) -> Outcome {
+    if key.is_empty() && values.bool("prefix") && !cli::tool::is_etcd_link() {
+        return Err(bad_args(format!(
+            "the prefix is empty; to {verb} every key, use --from-key instead of --prefix"
+        )));
+    }
+    Ok(())
+}
+
 /// The key and the range end that select all keys with `prefix`.
 pub(crate) fn every_key(prefix: &[u8]) -> (Bytes, Bytes) {
     let (key, range_end) = widen(prefix.to_vec(), true, false);

@@ -3,7 +3,7 @@
 //! *Invariants.* As in etcdctl, these commands wait for a connected member without a timeout.
 
 use base::key::{End, prefix_end};
-use cli::command::{Arg, Call, Command, Group, utf8};
+use cli::command::{Arg, Args, Call, Command, Group, utf8};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Values};
 use proto::authpb::{Permission, permission};
@@ -12,6 +12,7 @@ use proto::etcdserverpb as pb;
 use super::auth::{confirm, name};
 use super::global;
 use super::print::{AuthOutput, Output};
+use super::range::reject_empty_prefix;
 
 pub(crate) static ROLE: Command = Command {
     name: "role",
@@ -65,6 +66,7 @@ static GRANT_PERMISSION: Command = Command {
         Flag::bool("prefix", "Cover every key that starts with <key>"),
         Flag::bool("from-key", "Cover <key> and every key that sorts after it"),
     ],
+    args: Args::AtMost(4),
     run: Some(|call| Box::pin(grant_permission(call))),
     ..Command::EMPTY
 };
@@ -79,6 +81,7 @@ static REVOKE_PERMISSION: Command = Command {
         Flag::bool("prefix", "Select the permission that was granted with --prefix"),
         Flag::bool("from-key", "Select the permission that was granted with --from-key"),
     ],
+    args: Args::AtMost(3),
     run: Some(|call| Box::pin(revoke_permission(call))),
     ..Command::EMPTY
 };
@@ -86,9 +89,12 @@ static REVOKE_PERMISSION: Command = Command {
 /// The key range of a permission. `ends` holds the arguments after the key.
 fn range(values: &Values, key: &Arg, ends: &[Arg]) -> Outcome<(Arg, Arg)> {
     let (prefix, from_key) = (values.bool("prefix"), values.bool("from-key"));
-    // An empty key means the smallest key, and etcdctl ignores a range end after it.
+    // An empty key means the smallest key.
     if prefix && from_key && (key.is_empty() || ends.is_empty()) {
         return Err(bad_args("--from-key and --prefix flags are mutually exclusive"));
+    }
+    if key.is_empty() && ends.first().is_some_and(|end| !end.is_empty()) {
+        return Err(bad_args("the key is empty, but has a range end; name the first key too"));
     }
     if key.is_empty() {
         return Ok((vec![0], if prefix || from_key { vec![0] } else { vec![] }));
@@ -148,10 +154,11 @@ async fn grant_permission(call: &mut Call) -> Outcome {
     let kind = String::from_utf8_lossy(kind);
     let perm_type = permission::Type::from_str_name(&kind.to_uppercase())
         .ok_or_else(|| bad_args(format_args!("invalid permission type: {kind}")))?;
-    let (key, end) = range(&call.values, key, ends)?;
+    let (start, end) = range(&call.values, key, ends)?;
+    reject_empty_prefix(&call.values, key, "grant access to")?;
     let name = utf8(role)?;
     let client = global::connect_unbounded(call).await?;
-    let perm = Permission { perm_type: perm_type.into(), key: key.into(), range_end: end.into() };
+    let perm = Permission { perm_type: perm_type.into(), key: start.into(), range_end: end.into() };
     let request = pb::AuthRoleGrantPermissionRequest { name, perm: Some(perm) };
     let header = client.send(&rpc::auth::ROLE_GRANT_PERMISSION, &request).await?.header;
     confirm(call, format!("Role {} updated", request.name), header)
@@ -193,15 +200,16 @@ mod tests {
     fn ranges_are_what_the_flags_and_the_end_give() {
         let flags: Vec<&'static Flag> = GRANT_PERMISSION.flags.iter().collect();
         let both = "--from-key and --prefix flags are mutually exclusive";
+        let unused = "the key is empty, but has a range end; name the first key too";
         for (line, expected) in [
             (&["k"][..], Ok(("k", ""))),
             (&["k", "z"], Ok(("k", "z"))),
-            (&["k", "z", "more"], Ok(("k", "z"))),
             (&["k", "--prefix"], Ok(("k", "l"))),
             (&["k", "--from-key"], Ok(("k", "\0"))),
-            (&["", "z"], Ok(("\0", ""))),
+            (&["", ""], Ok(("\0", ""))),
+            (&["", "z"], Err(unused)),
             (&["", "--prefix"], Ok(("\0", "\0"))),
-            (&["", "z", "--from-key"], Ok(("\0", "\0"))),
+            (&["", "z", "--from-key"], Err(unused)),
             (&["k", "--prefix", "--from-key"], Err(both)),
             (&["", "z", "--prefix", "--from-key"], Err(both)),
             (

@@ -1,6 +1,6 @@
 //! Reads a new password, either from a prompt with confirmation or from stdin.
 //!
-//! *Contract.* `user_command.go` of etcdctl v3.7; `fmt.Scanf("%s")` of Go.
+//! *Contract.* `user_command.go` of etcdctl v3.7, which takes only the first word from stdin.
 
 use cli::failure::{Outcome, bad_args};
 use cli::password;
@@ -23,29 +23,10 @@ fn read_entry(prompt: &str) -> Outcome<String> {
         "" => failure,
         reason => bad_args(format!("failed to ask password: {reason}")),
     })?;
-    Ok(password::decode(&response)?.trim().to_owned())
+    password::to_set(&password::decode(&response)?)
 }
 
-/// The first word of the first line of stdin, or an empty string if the line has no word.
-pub(crate) fn word() -> Outcome<String> {
-    first_word(&password::first_line())
-}
-
-fn first_word(line: &[u8]) -> Outcome<String> {
-    Ok(password::decode(line)?.split_whitespace().next().unwrap_or_default().to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_word_ends_at_white_space_and_is_on_the_first_line() {
-        for (line, word) in
-            [("secret\n", "secret"), ("  two words\n", "two"), ("\n", ""), ("", ""), ("x", "x")]
-        {
-            assert_eq!(first_word(line.as_bytes()), Ok(word.to_owned()), "{line:?}");
-        }
-        assert_eq!(first_word(b"\xff\n").unwrap_err().code, cli::failure::ERROR);
-    }
+/// The first line of stdin, which may be empty.
+pub(crate) fn line() -> Outcome<String> {
+    password::to_set(&password::decode(&password::first_line()?)?)
 }

@@ -34,7 +34,8 @@ pub(crate) static TXN: Command = Command {
            \x20 3. the put, get and del commands to run otherwise\n\n\
            A condition has the form TARGET(\"key\") OPERATOR \"value\". TARGET is value, \
            version,\n\
-           create, mod or lease. OPERATOR is =, !=, < or >.",
+           create, mod or lease. OPERATOR is =, !=, < or >.\n\n\
+           Unless stdin is a terminal, it is read to its end before the transaction is sent.",
     example: "# Create a key unless it exists, and otherwise print it\n\
               printf 'create(\"owner\") = \"0\"\\n\\nput owner me\\n\\nget owner\\n\\n' | \
               {tool} txn\n\
@@ -55,6 +56,11 @@ async fn run(call: &mut Call) -> Outcome {
     let settings = global::settings(call)?;
     let prompts = call.values.bool("interactive");
     let request = read(&mut std::io::stdin().lock(), prompts).await?;
+    if cli::output::has_more_input()? {
+        return Err(invalid(
+            "text follows the third block; end each block with exactly one empty line",
+        ));
+    }
     let client = global::reach(&settings).await?;
     let response = client.send(&rpc::kv::TXN, &request).await?;
     global::printer(call).print(&Output::Txn(response))
@@ -88,7 +94,9 @@ fn line(input: &mut impl BufRead) -> Outcome<Option<Arg>> {
     let mut line = Vec::new();
     input.read_until(b'\n', &mut line).map_err(|error| invalid(go::error_text(&error)))?;
     if line.last() != Some(&b'\n') {
-        return Err(invalid("EOF"));
+        return Err(invalid(
+            "EOF\nHint: the input ends too early; end each of the three blocks with an empty line.",
+        ));
     }
     let line = line.trim_ascii();
     Ok(if line.is_empty() { None } else { Some(line.to_vec()) })
@@ -111,9 +119,10 @@ async fn operation(line: &[u8]) -> Outcome<pb::RequestOp> {
             return Err(Failure { code, text: format!("{}\n{text}", help::usage(&path)) });
         }
     };
+    call.reject_surplus()?;
     let request = match path[path.len() - 1].name {
         // The value cannot come from stdin, because stdin holds the transaction.
-        "put" => Request::RequestPut(put::request(&call.values, &call.args, Vec::new)?),
+        "put" => Request::RequestPut(put::request(&call.values, &call.args, || Ok(Vec::new()))?),
         "get" => Request::RequestRange(get::request(&call.values, &call.args)?),
         "del" => Request::RequestDeleteRange(del::request(&call.values, &call.args).await?),
         _ => return Err(unknown()),
@@ -126,17 +135,16 @@ pub(crate) fn split_words(line: &[u8]) -> Result<Vec<Arg>, &'static str> {
     let mut words = Vec::new();
     let mut rest = line;
     while let Some(first) = rest.first() {
+        if first.is_ascii_whitespace() {
+            rest = &rest[1..];
+            continue;
+        }
         let taken = match first {
             b'"' => double_quoted(rest),
             b'\'' => rest[1..].iter().position(|b| *b == b'\'').map(|end| end + 2),
-            b if b.is_ascii_whitespace() => None,
             _ => Some(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len())),
         };
-        // Skip whitespace, and any quote that is never closed.
-        let Some(taken) = taken else {
-            rest = &rest[1..];
-            continue;
-        };
+        let taken = taken.ok_or("a quote is not closed; write a line break in a value as \\n")?;
         let (word, after) = rest.split_at(taken);
         words.push(match first {
             b'"' => go::scan_quoted(word)?.0,
@@ -168,10 +176,13 @@ fn comparison(line: &[u8]) -> Outcome<pb::Compare> {
     let open = line.iter().position(|b| *b == b'(').ok_or_else(|| malformed(String::new()))?;
     let target = String::from_utf8_lossy(&line[..open]).into_owned();
     let (mut key, mut operator) = (Vec::new(), String::new());
-    let Some(value) = scan(&line[open + 1..], &mut key, &mut operator) else {
+    let Some((value, rest)) = scan(&line[open + 1..], &mut key, &mut operator) else {
         let key = go::quote(&key);
         return Err(malformed(format!("; got {target}({key}) {operator} \"\"")));
     };
+    if !rest.is_empty() {
+        return Err(malformed(" (text follows the value; write one comparison per line)".into()));
+    }
     let number = |base| {
         go::parse_int(&String::from_utf8_lossy(&value), base)
             .map_err(|_| invalid(format!("invalid txn compare request: {shown}")))
@@ -200,9 +211,10 @@ fn comparison(line: &[u8]) -> Outcome<pb::Compare> {
     })
 }
 
-/// Finds the parts of a comparison as Go's `Sscanf("%q) %s %q")` does, and returns the value.
-/// Scanning stops at the first missing part; `key` and `operator` receive the parts before it.
-fn scan(text: &[u8], key: &mut Arg, operator: &mut String) -> Option<Arg> {
+/// Finds the parts of a comparison as Go's `Sscanf("%q) %s %q")` does, and returns the value and
+/// the text after it. Scanning stops at the first missing part; `key` and `operator` receive the
+/// parts before it.
+fn scan<'a>(text: &'a [u8], key: &mut Arg, operator: &mut String) -> Option<(Arg, &'a [u8])> {
     let text = text.trim_ascii_start();
     let (found, taken) = go::scan_quoted(text).ok()?;
     *key = found;
@@ -210,7 +222,8 @@ fn scan(text: &[u8], key: &mut Arg, operator: &mut String) -> Option<Arg> {
     let text = text.first()?.is_ascii_whitespace().then(|| text.trim_ascii_start())?;
     let end = text.iter().position(u8::is_ascii_whitespace).unwrap_or(text.len());
     *operator = String::from_utf8_lossy(&text[..end]).into_owned();
-    go::scan_quoted(text[end..].trim_ascii_start()).ok().map(|(value, _)| value)
+    let text = text[end..].trim_ascii_start();
+    go::scan_quoted(text).ok().map(|(value, taken)| (value, &text[taken..]))
 }
 
 #[cfg(test)]
@@ -228,19 +241,21 @@ mod tests {
             ("put k \"a \\\"b\\n\"", vec!["put", "k", "a \"b\n"]),
             ("put k2 'x \\y'", vec!["put", "k2", "x \\y"]),
             ("  a\tb\"c d", vec!["a", "b\"c", "d"]),
-            ("\"open x", vec!["open", "x"]),
             ("\"\" ''", vec!["", ""]),
         ] {
             let expected: Vec<Arg> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
             assert_eq!(split_words(line.as_bytes()), Ok(expected), "{line}");
         }
         assert_eq!(split_words(b"put \"a\\zb\""), Err("invalid syntax"));
+        for line in ["put k \"open x", "put k 'open x"] {
+            assert!(split_words(line.as_bytes()).unwrap_err().starts_with("a quote is not closed"));
+        }
     }
 
     #[test]
     fn a_transaction_is_read() {
         let request = parsed(
-            "  mod(\"k\")   >   \"5\" rest\nlease(`l`) = \"1f\"\nval(\"v\") != \"x y\"\n\n\
+            "  mod(\"k\")   >   \"5\"\nlease(`l`) = \"1f\"\nval(\"v\") != \"x y\"\n\n\
              put k \"v\\x41\" --lease 1f --prev-kv\nget \"\" --prefix --limit 3\nd k\n\n\n",
         )
         .unwrap();
@@ -287,7 +302,9 @@ mod tests {
             ("\n\nget k\n", 3, "EOF"),
         ] {
             let expected = Failure::new(code, error);
-            assert_eq!(parsed(input).err(), Some(expected), "{input:?}");
+            let failure = parsed(input).unwrap_err();
+            let first = format!("{}\n", failure.text.lines().next().unwrap());
+            assert_eq!(Failure { text: first, ..failure }, expected, "{input:?}");
         }
     }
 }

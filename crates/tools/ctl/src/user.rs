@@ -9,6 +9,7 @@ use proto::authpb::UserAddOptions;
 use proto::etcdserverpb as pb;
 
 use super::auth::{confirm, name};
+use super::client::Client;
 use super::global;
 use super::print::{AuthOutput, Output, print};
 use super::{common_passwords, secret};
@@ -103,34 +104,54 @@ fn pair(call: &Call, reason: &str) -> Outcome<(String, String)> {
 
 /// Prompts for the password, or reads it from stdin with `--interactive=false`.
 fn new_password(call: &Call, user: &str) -> Outcome<String> {
-    if call.values.bool("interactive") { secret::prompt(user) } else { secret::word() }
+    if call.values.bool("interactive") { secret::prompt(user) } else { secret::line() }
 }
 
-/// Builds the request of `user add`. The password flags take precedence over `name:password`.
-fn new_user(call: &Call) -> Outcome<pb::AuthUserAddRequest> {
+/// Connects after [`new_password`]. The next line of stdin may be the password for the login.
+async fn connect_after_password(call: &mut Call) -> Outcome<Client> {
+    let settings = global::settings(call)?;
+    if !call.values.bool("interactive") {
+        cli::password::reject_more_lines()?;
+    }
+    global::reach(&settings).await
+}
+
+/// The name for `user add`, and the password if the command line gives it. With a password flag,
+/// the entire argument is the name.
+fn new_user(call: &Call) -> Outcome<(String, Option<String>)> {
     let name = name(call, "user")?;
     let given = call.values.text("new-user-password");
-    let no_password = call.values.bool("no-password");
-    let (name, password) = if no_password {
-        (name, String::new())
-    } else if !given.is_empty() {
-        (name, given.to_owned())
-    } else if let Some((name, password)) = name.split_once(':') {
-        if name.is_empty() {
-            return Err(bad_args("empty user name is not allowed"));
+    let has_password = call.values.changed("new-user-password");
+    match (call.values.bool("no-password"), name.split_once(':')) {
+        (true, _) if !given.is_empty() => {
+            Err(bad_args("--no-password and --new-user-password contradict each other; omit one"))
         }
-        (name.to_owned(), password.to_owned())
-    } else {
-        let password = new_password(call, &name)?;
-        (name, password)
-    };
-    let options = Some(UserAddOptions { no_password });
-    Ok(pb::AuthUserAddRequest { name, password, options, ..Default::default() })
+        (true, _) => Ok((name, Some(String::new()))),
+        _ if has_password => Ok((name, Some(given.to_owned()))),
+        (_, Some(("", _))) => Err(bad_args("empty user name is not allowed")),
+        (_, Some((_, rest))) if rest.starts_with("//") => Err(bad_args(
+            "the argument may be a URI or NAME:PASSWORD; add --no-password or --new-user-password",
+        )),
+        (_, Some((name, password))) => Ok((name.to_owned(), Some(password.to_owned()))),
+        (_, None) => Ok((name, None)),
+    }
 }
 
 async fn add(call: &mut Call) -> Outcome {
-    let request = new_user(call)?;
-    let client = global::connect_unbounded(call).await?;
+    let (name, given) = new_user(call)?;
+    let is_given = given.is_some();
+    let password = given.map_or_else(|| new_password(call, &name), Ok)?;
+    let no_password = call.values.bool("no-password");
+    // etcd's tests create users with an empty password.
+    if password.is_empty() && !no_password && !cli::tool::is_etcd_link() {
+        return Err(bad_args("empty password; for a user without one, add --no-password"));
+    }
+    let client = match is_given {
+        true => global::connect_unbounded(call).await?,
+        false => connect_after_password(call).await?,
+    };
+    let options = Some(UserAddOptions { no_password });
+    let request = pb::AuthUserAddRequest { name, password, options, ..Default::default() };
     let header = client.send(&rpc::auth::USER_ADD, &request).await?.header;
     let line = format!("User {} created", request.name);
     common_passwords::warn(&request.name, &request.password);
@@ -177,7 +198,10 @@ async fn list(call: &mut Call) -> Outcome {
 async fn passwd(call: &mut Call) -> Outcome {
     let name = name(call, "user")?;
     let password = new_password(call, &name)?;
-    let client = global::connect_unbounded(call).await?;
+    if password.is_empty() {
+        return Err(bad_args("empty password; write the new password on the first line of stdin"));
+    }
+    let client = connect_after_password(call).await?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let header = client.send(&rpc::auth::USER_CHANGE_PASSWORD, &request).await?.header;
     common_passwords::warn(&request.name, &request.password);

@@ -22,6 +22,7 @@ use base::go;
 use cli::child::{self, exit_reason, start_reason};
 use cli::command::{Arg, Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
+use cli::flag::Flag;
 use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -71,14 +72,18 @@ async fn run(call: &mut Call) -> Outcome {
         return Err(bad_args(reason));
     }
     if call.values.bool("interactive") {
+        let is_given = |flag: &Flag| flag.name != "interactive" && call.values.changed(flag.name);
+        if !call.args.is_empty() || FLAGS.iter().any(is_given) {
+            return Err(bad_args("with -i, write the arguments and flags in each line of stdin"));
+        }
         let settings = global::settings(call)?;
         let session = Session::new(&settings, global::printer(call)).await?;
         return interact(session, &environment).await;
     }
     let plan = from_arguments(&call.line, &call.args, &environment).map_err(bad_args)?;
     let settings = global::settings(call)?;
-    let mut session = Session::new(&settings, global::printer(call)).await?;
     let request = plan.request(&call.values).map_err(bad_args)?;
+    let mut session = Session::new(&settings, global::printer(call)).await?;
     session.add(request, plan.command).await;
     while !session.watchers.is_empty() {
         let response = session.next().await;
@@ -120,6 +125,7 @@ async fn interact(mut session: Session, environment: &Environment) -> Outcome {
                     Err(error) => invalid(error),
                 }
             }
+            Some(b"progress") if words.len() > 1 => invalid("progress takes no arguments"),
             Some(b"progress") => {
                 session.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
             }

@@ -25,6 +25,7 @@ pub(crate) static FLAGS: [Flag; 5] = [
 const NUMBER: &str = "bad number of arguments";
 const CONFLICT: &str = "bad number of arguments (found conflicting environment key)";
 const SEPARATOR: &str = "bad number of arguments (found separator --, but no commands)";
+const SURPLUS: &str = "too many arguments: watch takes one key or range; write -- before a program";
 const EXCLUSIVE: &str = "`range_end` and `--prefix` are mutually exclusive";
 
 /// `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`, which replace the arguments.
@@ -104,6 +105,7 @@ impl Plan {
         let key = self.keys.first().ok_or(NUMBER)?;
         let prefix = values.bool("prefix");
         let range_end = match self.keys.as_slice() {
+            [_, _, _, ..] => return Err(SURPLUS),
             [_, _] if prefix => return Err(EXCLUSIVE),
             [_, end] => end.clone(),
             _ if prefix => prefix_end(key),
@@ -189,6 +191,6 @@ mod tests {
         assert_eq!(request("foo --prefix"), Ok(("foo".into(), "fop".into())));
         assert_eq!(request("a b"), Ok(("a".into(), "b".into())));
         assert_eq!(request("a b --prefix"), Err(EXCLUSIVE));
-        assert_eq!(request("a b c --prefix"), Ok(("a".into(), "b".into())));
+        assert_eq!(request("a b c"), Err(SURPLUS));
     }
 }

@@ -136,6 +136,7 @@ fn enter(level: &Level<'_>, mut line: Vec<Arg>, global: Values) -> Outcome {
         return print(help.as_bytes());
     }
     let call = Call { global, values, args, separated };
+    call.reject_unused(command)?;
     if !FORMATS.contains(&call.output().as_str()) {
         let format = call.output();
         return Err(plain(format!(

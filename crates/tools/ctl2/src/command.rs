@@ -277,7 +277,27 @@ impl Call {
     /// number.
     pub(super) fn exactly<const N: usize>(&self, reason: &str) -> Outcome<[String; N]> {
         let args: &[Arg; N] = self.args.as_slice().try_into().map_err(|_| plain(reason))?;
+        if args.iter().any(|arg| std::str::from_utf8(arg).is_err()) {
+            return Err(plain("An argument is not UTF-8; convert it"));
+        }
         Ok(args.each_ref().map(|arg| String::from_utf8_lossy(arg).into_owned()))
+    }
+
+    /// Fails for input that `command` would ignore: more arguments than its usage line shows, or a
+    /// condition with an empty value.
+    pub(super) fn reject_unused(&self, command: &Command) -> Outcome {
+        let is_empty = |name: &&str| {
+            self.values.given.contains_key(name) && self.values.bytes(name).is_empty()
+        };
+        if let Some(name) = ["swap-with-value", "with-value"].into_iter().find(is_empty) {
+            return Err(bad_args(&format!("--{name} is empty; omit it to change any value")));
+        }
+        let usage = command.args;
+        match usage.split_whitespace().count() {
+            max if self.args.len() <= max || usage.ends_with("[arguments]") => Ok(()),
+            0 => Err(plain("No arguments accepted")),
+            _ => Err(bad_args(&format!("too many arguments: {} takes {usage}", command.name))),
+        }
     }
 
     /// The key, which is the required first argument.

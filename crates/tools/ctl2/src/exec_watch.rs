@@ -27,12 +27,16 @@ pub(super) static EXEC_WATCH: Command = Command::new(
 /// the key is the last argument, as in etcdctl.
 fn split(args: &[Arg], separated: Option<usize>) -> Option<(&Arg, &[Arg])> {
     let (first, rest) = args.split_first()?;
-    if rest.iter().any(|word| word == b"--") {
+    let has_separator = rest.iter().any(|word| word == b"--");
+    let program = match (separated, rest) {
         // After a boolean flag, reordering leaves `--` among the arguments.
-        return Some((first, rest.get(1..).filter(|program| !program.is_empty())?));
-    }
-    if separated.is_some_and(|before| before > 0) {
-        return Some((first, rest)).filter(|(_, program)| !program.is_empty());
+        (None | Some(0), [separator, program @ ..]) if separator == b"--" => Some(program),
+        (None | Some(0), _) if !has_separator => None,
+        (Some(1), [word, ..]) if word != b"--" => Some(rest),
+        _ => return None,
+    };
+    if let Some(program) = program {
+        return Some((first, program)).filter(|_| !program.is_empty());
     }
     let (last, program) = args.split_last()?;
     Some((last, program)).filter(|(_, program)| !program.is_empty())
@@ -83,6 +87,7 @@ mod tests {
         for (args, separated, key, program) in [
             ("/k sh -c env", Some(1), "/k", "sh -c env"),
             ("/k -- sh -c env", None, "/k", "sh -c env"),
+            ("/k sh -c env -- x", Some(1), "/k", "sh -c env -- x"),
             ("echo hi /k", None, "/k", "echo hi"),
             ("echo hi /k", Some(0), "/k", "echo hi"),
         ] {
@@ -91,6 +96,8 @@ mod tests {
             assert_eq!(split(&args, separated), Some(expected));
         }
         assert_eq!(split(&words("/k"), None), None);
+        assert_eq!(split(&words("/k /l sh"), Some(2)), None);
+        assert_eq!(split(&words("/k -- /l sh"), Some(1)), None);
         assert_eq!(split(&words("/k"), Some(1)), None);
         assert_eq!(split(&words("/k --"), None), None);
     }

@@ -46,7 +46,6 @@ fn line(member: &Member, leader: &Member) -> String {
 }
 
 async fn list(call: &Call) -> Outcome {
-    let [] = call.exactly("No arguments accepted")?;
     let mut client = Client::connect(call).await?;
     let found = members::list(&mut client).await.map_err(plain)?;
     let leader = members::leader(&mut client).await;

@@ -23,7 +23,6 @@ pub(super) async fn connect_for_name(call: &Call, missing: &str) -> Outcome<(Cli
 
 /// Connects for a command that takes no arguments.
 pub(super) async fn connect(call: &Call) -> Outcome<Client> {
-    let [] = call.exactly("No arguments accepted")?;
     Client::connect(call).await.inspect(Client::show_endpoints)
 }
 

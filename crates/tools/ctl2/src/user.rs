@@ -1,5 +1,6 @@
 //! `user`: manages users, their passwords and their roles.
 
+use cli::command::utf8;
 use cli::failure::Outcome;
 use cli::output::print;
 use cli::password;
@@ -35,11 +36,19 @@ pub(super) static USER: Command = Command::group(
 );
 
 fn prompt() -> Outcome<String> {
-    password::prompt("New password: ").map_err(|failure| match failure.reason() {
+    let line = password::read("New password: ").and_then(|line| utf8(&line));
+    let line = line.map_err(|failure| match failure.reason() {
         // An empty message means that the user interrupted the prompt.
         "" => failure,
         reason => plain(format!("Error reading password: {reason}")),
-    })
+    })?;
+    password::reject_more_lines()
+        .and_then(|()| password::to_set(&line))
+        .map_err(|it| plain(it.reason()))
+}
+
+fn non_empty(password: String) -> Outcome<String> {
+    if password.is_empty() { Err(plain("The password is empty; choose one")) } else { Ok(password) }
 }
 
 async fn list(call: &Call) -> Outcome {
@@ -50,9 +59,13 @@ async fn list(call: &Call) -> Outcome {
 async fn add(call: &Call) -> Outcome {
     let (mut client, given) = rights::connect_for_name(call, MISSING).await?;
     let (user, password) = match given.split_once(':') {
+        Some((_, rest)) if rest.starts_with("//") => {
+            return Err(plain("A user name cannot be a URI; type such a password at the prompt"));
+        }
         Some((user, password)) => (user.to_owned(), password.to_owned()),
         None => (given, prompt()?),
     };
+    let password = non_empty(password)?;
     let change = UserChange { user: &user, password: &password, ..UserChange::default() };
     rights::put_user(&mut client, &change).await.map_err(plain)?;
     print(format!("User {user} created\n").as_bytes())
@@ -66,7 +79,7 @@ async fn remove(call: &Call) -> Outcome {
 
 async fn passwd(call: &Call) -> Outcome {
     let (mut client, user) = rights::connect_for_name(call, MISSING).await?;
-    let password = prompt()?;
+    let password = non_empty(prompt()?)?;
     let change = UserChange { user: &user, password: &password, ..UserChange::default() };
     if rights::put_user(&mut client, &change).await.map_err(plain)? {
         // etcdctl also fails in this case, but prints only an empty line.

@@ -49,7 +49,10 @@ pub(super) static UPDATE: Command = Command::new(
 async fn write(call: &Call, prev_exist: Option<bool>) -> Outcome {
     let mut client = Client::connect(call).await?;
     let key = call.key()?;
-    let value = call.args.get(1).cloned().or_else(cli::output::read_stdin);
+    let value = match call.args.get(1) {
+        Some(value) => Some(value.clone()),
+        None => Some(cli::output::read_stdin()?).filter(|value| !value.is_empty()),
+    };
     let value = value.ok_or_else(|| bad_args("value required"))?;
     client.set(key, Some(value), prev_exist, &call.values).await?.print(&call.output())
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use base::go;
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use logging::Level;
 use storage::bolt::View;
@@ -30,6 +30,7 @@ The database is copied and then replaced, so the disk needs room for a second co
 in use. Compact the history first: only compaction frees the pages of old revisions.",
     example: "{tool} defrag --data-dir default.etcd",
     flags: &[crate::v2::DATA_DIR],
+    args: Args::AtMost(0),
     run: Some(|call| {
         Box::pin(async {
             let dir = call.values.text("data-dir");

@@ -42,7 +42,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use cli::bar::{self, Bar};
-use cli::command::{Call, Command, Style};
+use cli::command::{Args, Call, Command, Style};
 use cli::failure::{Failure, Outcome, bad_args, fail};
 use cli::flag::{Flag, Kind};
 use cli::output::{FORMATS, Format, print, print_version, unsupported};
@@ -64,6 +64,7 @@ static FLAGS: [Flag; 2] = [
 static VERSION: Command = Command {
     name: "version",
     short: "Show which etcdutl version this tool is compatible with",
+    args: Args::AtMost(0),
     run: Some(|_| Box::pin(async { print_version("etcdutl") })),
     ..Command::EMPTY
 };

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use base::go;
 use bytes::Bytes;
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
 use logging::Level;
@@ -38,6 +38,7 @@ pub(super) static MIGRATE: Command = Command {
             .required(),
         Flag::bool("force", "Set the version even if the checks fail; the member may not start"),
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(async { migrate(call) })),
     ..Command::EMPTY
 };

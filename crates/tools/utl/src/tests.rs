@@ -134,8 +134,8 @@ fn every_command_has_valid_defaults_and_help() {
     fn visit(path: &[&'static Command]) {
         let command = path[path.len() - 1];
         let parsed = command::parse(path, vec![], vec![]);
-        let needs =
-            command.flags.iter().any(|flag| flag.required) || !matches!(command.args, Args::Any);
+        let needs = command.flags.iter().any(|flag| flag.required)
+            || !matches!(command.args, Args::Any | Args::AtMost(_));
         assert_eq!(matches!(parsed, Ok(Parsed::Call(_))), !needs, "{}", command.name);
         let text = help::help(path);
         assert!(text.contains("Usage:\n  etcdutl") && text.ends_with('\n'), "{text}");

@@ -1,6 +1,6 @@
 //! `lease-keepalive`: renews leases. Each renewal opens its own stream, as in the Go client.
 
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{Outcome, fail};
 use prost::Message;
 use proto::Rejected;
@@ -24,6 +24,7 @@ pub(crate) static LEASE_KEEPALIVE: Command = Command {
     short: "Measure lease renewals; each client renews its own lease",
     example: "{tool} lease-keepalive --clients 100 --total 100000",
     flags: &[TOTAL],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(keep_alive(call))),
     ..Command::EMPTY
 };

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use base::Moment;
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{Outcome, fail};
 use cli::flag::Flag;
 use prost::Message;
@@ -51,6 +51,7 @@ static PUT: Command = Command {
         Flag::text("cpuprofile", "", "Write a CPU profile in pprof format to this file"),
         Flag::text("memprofile", "", "Write a heap profile in pprof format to this file"),
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(async { put(call) })),
     ..Command::EMPTY
 };

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use base::{Rng, go};
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
@@ -36,6 +36,7 @@ pub(crate) static PUT: Command = Command {
         int("compact-index-delta", "1000", "Revisions of history that each compaction keeps"),
         Flag::bool("check-hashkv", "After the run, time a hash of the keys and print it"),
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(put(call))),
     ..Command::EMPTY
 };

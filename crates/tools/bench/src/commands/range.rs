@@ -2,7 +2,7 @@
 
 use base::key::prefix_end;
 use bytes::Bytes;
-use cli::command::{Arg, Call, Command};
+use cli::command::{Arg, Args, Call, Command};
 use cli::failure::{self, Failure, Outcome, fail};
 use cli::flag::{Flag, Values};
 use cli::help;
@@ -37,6 +37,7 @@ pub(crate) static RANGE: Command = Command {
         Flag::bool("paginate", "Fetch each result in pages of 10,000 keys"),
         Flag::bool("prefix", "Read every key that starts with the argument"),
     ],
+    args: Args::AtMost(2),
     run: Some(|call| Box::pin(range(call))),
     ..Command::EMPTY
 };
@@ -63,8 +64,10 @@ pub(super) fn misused(call: &Call) -> Failure {
 
 async fn range(call: &mut Call) -> Outcome {
     let values = &call.values;
-    if call.args.len() > 2 || call.args.is_empty() && !values.bool("prefix") {
-        return Err(misused(call));
+    match (call.args.len(), values.bool("prefix")) {
+        (0, false) => return Err(misused(call)),
+        (2, true) => return Err(fail("too many arguments: --prefix takes no end of the range")),
+        _ => {}
     }
     let mut request = request(values, &call.args)?;
     request.serializable = consistency(call)?;

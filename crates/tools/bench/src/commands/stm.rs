@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use base::Rng;
 use bytes::Bytes;
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{Outcome, fail};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
@@ -53,6 +53,7 @@ pub(crate) static STM: Command = Command {
         VALUE_SIZE,
         RATE,
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(stm(call))),
     ..Command::EMPTY
 };

@@ -18,7 +18,6 @@ use crate::template::{Template, key_space, value};
 
 pub(crate) static TXN_MIXED: Command = Command {
     name: "txn-mixed",
-    usage: "[key [end-range]]",
     short: "Measure a mix of transactions that read all keys and transactions that write one",
     example: "{tool} txn-mixed --clients 50 --rw-ratio 4 --key-space-size 1000",
     flags: &[
@@ -26,7 +25,7 @@ pub(crate) static TXN_MIXED: Command = Command {
         VALUE_SIZE,
         RATE,
         TOTAL,
-        Flag::text("end-key", "", "Accepted for compatibility; reads always cover all keys"),
+        Flag::text("end-key", "", "Must be empty; reads always cover all keys"),
         int("limit", "1000", "Return at most this many keys for each read"),
         KEY_SPACE,
         CONSISTENCY,
@@ -38,6 +37,10 @@ pub(crate) static TXN_MIXED: Command = Command {
 
 async fn txn_mixed(call: &mut Call) -> Outcome {
     let values = &call.values;
+    // Scripts for etcd's tool pass an empty key, and that tool ignores any other.
+    if call.args.iter().any(|key| !key.is_empty()) || !values.text("end-key").is_empty() {
+        return Err(fail("txn-mixed always reads all keys; omit its arguments and --end-key"));
+    }
     let (space, key_size) = key_space(values.int("key-space-size"), values.int("key-size"))?;
     let ratio = values.float("rw-ratio");
     if ratio.is_nan() || ratio < 0.0 {
@@ -47,7 +50,6 @@ async fn txn_mixed(call: &mut Call) -> Outcome {
     let write = Template::txn(key_size, &value(values.int("val-size"), &mut rng)?, 1);
     let limits = limits(values)?;
     let serializable = consistency(call)?;
-    // Read all keys, because etcd's tool also ignores its arguments and `--end-key`.
     let (key, range_end) = (vec![0].into(), vec![0].into());
     let limit = values.int("limit");
     let range = pb::RangeRequest { key, range_end, limit, serializable, ..Default::default() };

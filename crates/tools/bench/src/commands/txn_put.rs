@@ -1,6 +1,6 @@
 //! `txn-put`: writes keys in transactions.
 
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{Outcome, fail};
 
 use super::{KEY_SIZE, KEY_SPACE, RATE, TOTAL, VALUE_SIZE, count, int, limits, rng};
@@ -22,6 +22,7 @@ pub(crate) static TXN_PUT: Command = Command {
         TOTAL,
         KEY_SPACE,
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(txn_put(call))),
     ..Command::EMPTY
 };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Values};
 use proto::etcdserverpb as pb;
@@ -40,6 +40,7 @@ Then writes those keys in turn. The latency of an event is measured from when it
         KEY_SPACE,
         SEQUENTIAL,
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(watch(call))),
     ..Command::EMPTY
 };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -31,6 +31,7 @@ pub(crate) static WATCH_GET: Command = Command {
         int("streams", "1", "Number of watch streams"),
         int("events", "8", "Old events that each watcher has to catch up with"),
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(watch_get(call))),
     ..Command::EMPTY
 };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
 use prost::Message;
@@ -34,6 +34,7 @@ pub(crate) static WATCH_LATENCY: Command = Command {
         int("key-size", "32", "Size of the watched key in bytes"),
         int("val-size", "32", "Size of each value in bytes"),
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(watch_latency(call))),
     ..Command::EMPTY
 };

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::key::prefix_end;
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Values};
 use cli::output::{print, report};
@@ -94,6 +94,7 @@ of all keys. With that flag, the table also shows the writes during and between 
              cluster sends a tenth of --nodes; 0 is unlimited",
         ),
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(kubernetes(call))),
     ..Command::EMPTY
 };

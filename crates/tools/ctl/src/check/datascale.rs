@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::go;
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{Failure, Outcome};
 use cli::flag::Flag;
 use net::Url;
@@ -49,6 +49,7 @@ pub(super) static DATASCALE: Command = Command {
         AUTO_COMPACT,
         AUTO_DEFRAG,
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

@@ -81,6 +81,9 @@ async fn begin(
     deadline: Option<Instant>,
     quotes: &str,
 ) -> Outcome<Client> {
+    if prefix.is_empty() {
+        return Err(failure::bad_args("--prefix is empty, so every key would be deleted; omit it"));
+    }
     let client = Client::connect_to(settings, &settings.endpoints, deadline).await?;
     let (key, range_end) = every_key(prefix.as_bytes());
     let request = pb::RangeRequest { key, range_end, limit: 1, ..Default::default() };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{Failure, Outcome};
 use cli::flag::Flag;
 use tokio::sync::mpsc;
@@ -45,6 +45,7 @@ pub(super) static PERF: Command = Command {
         AUTO_COMPACT,
         AUTO_DEFRAG,
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

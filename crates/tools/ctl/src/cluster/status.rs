@@ -1,6 +1,6 @@
 //! `cluster status`: shows every member, and how many more members may fail.
 
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::{Flag, Kind};
 use cli::output::print;
@@ -31,6 +31,7 @@ pub(super) static STATUS: Command = Command {
     example: "{tool} cluster status\n\
               {tool} cluster status -w json",
     flags: &[DETAILS, METRICS_ENDPOINTS, PASSWORD_FILE],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };

@@ -113,6 +113,10 @@ async fn run(call: &mut Call) -> Outcome {
              `--no-dest-prefix`",
         ));
     }
+    let is_blank = |name| values.changed(name) && values.text(name).is_empty();
+    if prunes && (is_blank("prefix") || is_blank("dest-prefix")) {
+        return Err(bad_args("a prefix is empty; if you intend that with --prune, omit its flag"));
+    }
     let endpoints = vec![endpoint];
     let destination =
         Settings { endpoints, credentials, tls, is_destination: true, ..source.clone() };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
 use storage::disk::Disk;
@@ -27,6 +27,7 @@ pub(crate) static NATIVE_EXIT: Command = Command {
     long: LONG,
     example: "{tool} native-exit --data-dir default.etcd --drop-v2",
     flags: &[DATA_DIR, WAL_DIR, Flag::bool("drop-v2", "Delete the keys and users of the v2 API")],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(async { try_then_run(call, exit) })),
     ..Command::EMPTY
 };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::time::Timestamp;
 
-use cli::command::{Call, Command};
+use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
 use node::start::Stamp;
@@ -42,6 +42,7 @@ pub(crate) static V2_TO_V3: Command = Command {
         Flag::bool("no-ttl", "Drop the keys that have a TTL"),
         Flag::bool("force-new-cluster", "Remove all other members from the cluster"),
     ],
+    args: Args::AtMost(0),
     run: Some(|call| Box::pin(async { try_then_run(call, export) })),
     ..Command::EMPTY
 };
