@@ -252,7 +252,7 @@ func TestSecurityGuideCommandsWork(t *testing.T) {
 		g.expectRenewal(func() {
 			for _, command := range commands {
 				func() {
-					if strings.Contains(command, "--new-keys") {
+					if strings.Contains(command, "cert renew") && strings.Contains(strings.Join(commands, "\n"), "add-ca") {
 						g.newKeys.Lock()
 						defer g.newKeys.Unlock()
 					}

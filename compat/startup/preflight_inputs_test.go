@@ -187,7 +187,8 @@ func TestPreflightFiles(t *testing.T) {
 	harness.Parallel(t)
 	check := func(text string) preflightReport { return preflight(t, "--env-file", preflightInput(t, text)) }
 	check("[Member]\nETCD_HEARTBEAT_INTERVAL=\"10\"\"0\"\nDAEMON_ARGS=\"--log-level 'warn'\"\n").has("info", "accepts all")
-	check("export ETCD_HEARTBEAT_INTERVAL=x\n").is("ready", "").has("warning", "ignores `export`")
+	check("export ETCD_HEARTBEAT_INTERVAL=x\nETCD_NAME=a\n").is("unchecked", "").has("unchecked", "ignores `export`")
+	check("NAME=a\n").is("unchecked", "").has("unchecked", "no ETCD_* variable")
 
 	certs := testcert.NewDir(t)
 	for _, prefix := range []string{"ETCD_", "ETCD_PEER_"} {

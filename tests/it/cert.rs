@@ -253,13 +253,14 @@ fn the_running_cluster_overrules_outdated_files() {
 }
 
 #[test]
-fn a_renewal_that_carries_keys_over_to_a_new_ca_warns() {
+fn a_renewal_replaces_the_keys_only_under_a_new_ca() {
     let operator = Operator::new();
     operator.changes("init a=x");
-    assert!(operator.output("add-ca").stdout.ends_with(b"renew --new-keys\".\n"));
-    assert!(operator.output("renew a --new-keys").stderr.is_empty());
-    assert!(operator.output("renew a").stderr.is_empty());
-    assert!(operator.output("renew").stderr.starts_with(b"Warning: the new CA has signed old"));
+    let has_new_key = |line| operator.changes(line).iter().any(|it| it.ends_with("member.key"));
+    assert!(!has_new_key("renew"));
+    operator.changes("add-ca");
+    assert!(has_new_key("renew"));
+    assert!(!has_new_key("renew"));
 }
 
 #[test]

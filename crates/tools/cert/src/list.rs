@@ -32,7 +32,8 @@ Show when the certificates in --dir, or in the given files and directories, expi
 
 The command reads PEM and kubeconfig files of any tool. Below a directory, it reads the files that
 end in .crt, .cert, .cer, .pem, .conf or .kubeconfig. The status is \"expiring\" in the last 30
-days. The exit code is 1 if a file cannot be read or no certificate is found.",
+days, and \"future\" before the certificate is valid, which usually means that a clock is wrong.
+The exit code is 1 if a file cannot be read or no certificate is found.",
     example: "{tool} list\n# The files of kubeadm\n{tool} list /etc/kubernetes",
     flags: &[SIMPLE_OR_JSON],
     run: Some(|call| Box::pin(async { list(call) })),
@@ -110,6 +111,7 @@ fn no_certificate(path: &Path) -> Failure {
 fn status(expiry: &Expiry, now: Timestamp) -> &'static str {
     match expiry.seconds_left(now) {
         ..0 => "expired",
+        left if left.unsigned_abs() > expiry.lifetime.as_secs() => "future",
         _ if expiry.is_due(now) => "expiring",
         _ => "ok",
     }

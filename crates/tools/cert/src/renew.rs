@@ -12,7 +12,7 @@ use crate::authority::{new_key, not_created};
 use crate::directory::{Directory, MEMBER, USER, write};
 use crate::{DAYS, arguments, validity};
 
-const NEW_KEYS: Flag = Flag::bool("new-keys", "Replace the private keys too");
+const NEW_KEYS: Flag = Flag::bool("new-keys", "Replace the private keys even under the same CA");
 
 pub(crate) static RENEW: Command = Command {
     name: "renew",
@@ -21,11 +21,11 @@ pub(crate) static RENEW: Command = Command {
     long: "\
 Renew the certificates of all members and users, or of the named ones, even after they expired.
 
-Names, hosts and keys stay the same. Members use a copied certificate without a restart. The old
-certificates remain valid until they expire or their CA is removed. When you replace the CA, use
---new-keys: certificates are public, so a copy of an old key would work with the new certificate.
+Names and hosts stay the same. So do the keys, unless the CA has changed: certificates are public,
+so a copy of an old key would work with the new certificate. Members use copied files without a
+restart. The old certificates remain valid until they expire or their CA is removed.
 
-With --new-keys, a member rejects new connections while it has only one of its two new files.",
+With a new key, a member rejects new connections while it has only one of its two new files.",
     example: "{tool} renew\n{tool} renew m1 ann --new-keys",
     flags: &[DAYS, NEW_KEYS],
     run: Some(|call| Box::pin(async { renew(call) })),
@@ -43,16 +43,16 @@ fn renew(call: &Call) -> Outcome {
     holders.retain(|holder| names.is_empty() || names.contains(&holder.name));
     let authority = directory.authority_for(validity)?;
     // Sign everything first, so that one damaged file changes no other.
-    let (mut files, mut is_shortened, mut keeps_old_key) = (Vec::new(), false, false);
+    let (mut files, mut is_shortened) = (Vec::new(), false);
     for holder in &holders {
         let old = holder.certificate()?;
         is_shortened |= old.not_after > SystemTime::now() + validity;
-        let certificate = if call.values.bool(NEW_KEYS.name) {
+        let has_new_ca = old.issuer != authority.certificate.subject;
+        let certificate = if has_new_ca || call.values.bool(NEW_KEYS.name) {
             let key = new_key()?;
             files.push((holder.path.join(holder.kind.key), key.serialize_pem()));
             authority.sign(&old.identity, &key, validity)?
         } else {
-            keeps_old_key |= old.issuer != authority.certificate.subject;
             // The private key is not needed, so the operator may delete it after handing it out.
             let key = SubjectPublicKeyInfo::from_der(&old.public_key).map_err(not_created)?;
             authority.sign(&old.identity, &key, validity)?
@@ -69,13 +69,6 @@ fn renew(call: &Call) -> Outcome {
             "Warning: a certificate now expires earlier than before; to get more than {} days, \
              renew with --days",
             DAYS.default
-        ));
-    }
-    if keeps_old_key {
-        report(format!(
-            "Warning: the new CA has signed old keys, so copies of those keys keep their access; \
-             to withdraw it, run \"{}\" before you hand out any of these certificates",
-            directory.command("renew --new-keys")
         ));
     }
     text += "Copy these files to their members and users. Members need no restart.";

@@ -26,7 +26,7 @@ Begin to replace the CA: create a new one, and add it to every ca.crt.
 
 The new CA signs from now on, and ca.key becomes old-ca.key. This also works if the old key is
 lost. To avoid downtime, copy the files to all members and users after each of the three steps.",
-    example: "{tool} add-ca\n{tool} renew --new-keys\n{tool} remove-old-ca",
+    example: "{tool} add-ca\n{tool} renew\n{tool} remove-old-ca",
     args: Args::Exactly(0),
     flags: &[CA_DAYS],
     run: Some(|call| Box::pin(async { add(call) })),
@@ -51,7 +51,7 @@ fn add(call: &Call) -> Outcome {
     let authority = Authority::generate(validity(call, &CA_DAYS)?)?;
     let directory = Directory::open(call)?;
     let [key, old_key] = [CA_KEY, OLD_KEY].map(|name| directory.path.join(name));
-    let renew = directory.command("renew --new-keys");
+    let renew = directory.command("renew");
     if key.exists() && old_key.exists() {
         return Err(fail(format!(
             "the CA is already being replaced; finish with \"{renew}\" and \"{}\", or move {} away",
@@ -76,7 +76,7 @@ fn remove_old(call: &Call) -> Outcome {
             return Err(fail(format!(
                 "{} still needs the old CA; first run \"{}\", and copy the files",
                 holder.path.display(),
-                directory.command("renew --new-keys")
+                directory.command("renew")
             )));
         }
     }

@@ -327,7 +327,7 @@ impl Session {
         let command = &self.watchers[index].command;
         if !command.is_empty() {
             for event in &response.events {
-                execute(command, revision, event)?;
+                execute(command, event)?;
             }
         }
         Ok(())
@@ -355,10 +355,10 @@ fn open(client: Rc<Client>, is_reconnect: bool) -> Stream {
 }
 
 /// Runs a watch's program for one event, and waits for it to exit.
-fn execute(command: &[Arg], revision: i64, event: &proto::mvccpb::Event) -> Outcome {
+fn execute(command: &[Arg], event: &proto::mvccpb::Event) -> Outcome {
     let pair = event.kv.clone().unwrap_or_default();
     let status = child::command(command)
-        .env("ETCD_WATCH_REVISION", revision.to_string())
+        .env("ETCD_WATCH_REVISION", pair.mod_revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", go::quote(event_type(event).as_bytes()))
         .env("ETCD_WATCH_KEY", go::quote(&pair.key))
         .env("ETCD_WATCH_VALUE", go::quote(&pair.value))

@@ -126,7 +126,7 @@ fn conclude(
         );
     }
     if due.iter().any(|(_, it)| it.is_ca) {
-        let step = "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew --new-keys\" \
+        let step = "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew\" \
                     and \"quorate cert remove-old-ca\". After each, copy the changed files to \
                     members and clients, and restart any etcd members.";
         remedy = remedy.everywhere(cluster, step, []);

@@ -22,6 +22,27 @@ pub(super) struct Parsed {
     pub(super) malformed: Vec<usize>,
 }
 
+impl Parsed {
+    /// The reason to believe that the member has settings that the command line does not show.
+    /// The arguments say whether flags were given, and variables outside of this file.
+    pub(super) fn unseen_settings(&self, has_flags: bool, has_variables: bool) -> Option<String> {
+        let names = || self.variables.iter().map(|(name, _)| name.as_str());
+        if names().any(|name| name == "ExecStart") {
+            return Some("this is a unit; name its EnvironmentFile instead".to_owned());
+        } else if has_flags {
+            return None;
+        }
+        let mut others = self.variables.iter().filter(|(name, _)| name != "DAEMON_ARGS");
+        if let Some((name, _)) = others.find(|(_, value)| value.trim_start().starts_with("--")) {
+            return Some(format!("the flags in {name} were not checked"));
+        }
+        let has_setting = names().any(|name| name.starts_with("ETCD_") || name == "DAEMON_ARGS");
+        // Debian's file has only comments, and its unit sets the data directory.
+        let is_default = self.variables.is_empty() && has_variables;
+        (!has_setting && !is_default).then(|| "the file sets no ETCD_* variable".to_owned())
+    }
+}
+
 /// Parses the text of a file. The error names the line.
 pub(super) fn parse(text: &str) -> Result<Parsed, String> {
     if let Some(at) = text.find("\\\r\n") {
@@ -153,6 +174,23 @@ mod tests {
                 [("A".to_owned(), value.to_owned())],
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn a_file_that_does_not_show_the_settings_is_recognized() {
+        for (text, has_flags, has_variables, is_unseen) in [
+            ("ETCD_NAME=a\nGOGC=50", false, false, false),
+            ("DAEMON_ARGS=--name=a", false, false, false),
+            ("NAME=a", true, false, false),
+            ("# ETCD_NAME=a", false, true, false),
+            ("# ETCD_NAME=a", false, false, true),
+            ("NAME=a", false, true, true),
+            ("ETCD_NAME=a\nETCD_OPTS=\"--ca-file a\"", false, false, true),
+            ("[Service]\nExecStart=/usr/bin/etcd", true, true, true),
+        ] {
+            let unseen = parse(text).unwrap().unseen_settings(has_flags, has_variables);
+            assert_eq!(unseen.is_some(), is_unseen, "{text}");
         }
     }
 

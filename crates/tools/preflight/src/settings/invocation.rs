@@ -73,6 +73,23 @@ impl Invocation {
         Ok(Self { program, flags, variables, mounts: vec![("/".into(), Some(root))], working_dir })
     }
 
+    /// Fails if a setting has a placeholder, which a template or a unit has yet to fill in. A
+    /// running member has its final values.
+    pub(super) fn without_placeholders(self) -> Result<Self, String> {
+        let is_open = |text: &str| self.program.is_empty() && text.contains("{{");
+        let flag = self
+            .flags
+            .iter()
+            .find(|word| is_open(word) || self.program.is_empty() && word.contains("${"));
+        let flag = flag.and_then(|word| word.split('=').next());
+        let mut variables = self.variables.iter().filter(|(name, _)| name.starts_with("ETCD_"));
+        let variable = variables.find(|(_, value)| is_open(value)).map(|(name, _)| name.as_str());
+        match flag.or(variable) {
+            Some(name) => Err(format!("{name} has a placeholder instead of its value")),
+            None => Ok(self),
+        }
+    }
+
     /// Whether the member's own working directory is known.
     pub(super) fn knows_working_dir(&self) -> bool {
         self.working_dir.as_ref().is_some_and(|dir| !dir.as_os_str().is_empty())

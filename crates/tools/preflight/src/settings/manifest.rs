@@ -2,20 +2,33 @@
 
 use std::path::PathBuf;
 
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
+use serde_saphyr::DuplicateKeyPolicy;
 
 use super::invocation::Invocation;
 
-#[derive(Deserialize)]
-struct Pod {
+/// Reads a key that a template has left without a value as if it were absent.
+fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<T, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
+}
+
+/// Any object of Kubernetes.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Object {
+    #[serde(deserialize_with = "or_default")]
     spec: Spec,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct Spec {
+    #[serde(deserialize_with = "or_default")]
     containers: Vec<Container>,
-    #[serde(default)]
+    #[serde(deserialize_with = "or_default")]
     volumes: Vec<Volume>,
 }
 
@@ -23,10 +36,15 @@ struct Spec {
 #[serde(default, rename_all = "camelCase")]
 struct Container {
     name: String,
+    #[serde(deserialize_with = "or_default")]
     command: Vec<String>,
+    #[serde(deserialize_with = "or_default")]
     args: Vec<String>,
+    #[serde(deserialize_with = "or_default")]
     env: Vec<Variable>,
+    #[serde(deserialize_with = "or_default")]
     env_from: Vec<IgnoredAny>,
+    #[serde(deserialize_with = "or_default")]
     volume_mounts: Vec<Mount>,
 }
 
@@ -34,6 +52,7 @@ struct Container {
 #[serde(default, rename_all = "camelCase")]
 struct Variable {
     name: String,
+    #[serde(deserialize_with = "or_default")]
     value: String,
     value_from: Option<IgnoredAny>,
 }
@@ -43,6 +62,7 @@ struct Variable {
 struct Mount {
     name: String,
     mount_path: PathBuf,
+    #[serde(deserialize_with = "or_default")]
     sub_path: PathBuf,
 }
 
@@ -60,11 +80,18 @@ struct HostPath {
 
 /// The invocation of the pod's only container, or of the container named `etcd`.
 pub(super) fn parse(text: &str) -> Result<Invocation, String> {
-    let Pod { spec } = serde_saphyr::from_str(text).map_err(|error| {
+    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
+    let objects = serde_saphyr::from_multiple_with_options::<Object>(text, options);
+    let objects = objects.map_err(|error| {
         let line = error.location().and_then(|it| usize::try_from(it.line()).ok());
         let (error, hint) = (error.to_string(), config::yaml_hint(text, line));
         format!("not a pod manifest: {}{hint}", error.lines().next().unwrap_or_default())
     })?;
+    let mut pods = objects.into_iter().map(|it| it.spec).filter(|it| !it.containers.is_empty());
+    let spec = pods.next().ok_or("not a pod manifest: there is no spec.containers")?;
+    if pods.next().is_some() {
+        return Err("the file has several pods; name a file with only the member's".into());
+    }
     let is_only = spec.containers.len() == 1;
     let container = spec.containers.into_iter().find(|it| is_only || it.name == "etcd");
     let container = container.ok_or("the pod has no container named etcd")?;
@@ -88,6 +115,9 @@ pub(super) fn parse(text: &str) -> Result<Invocation, String> {
             return Err(format!("the value of {name} is known only to the running pod; use --pid"));
         }
         variables.push((name.clone(), expand(value, &variables)));
+    }
+    if words.is_empty() && !variables.iter().any(|(name, _)| name.starts_with("ETCD_")) {
+        return Err("the container has no flags or ETCD_* variables; use --pid".into());
     }
     let flags = words.iter().map(|word| expand(word, &variables)).collect();
 
@@ -137,6 +167,22 @@ spec:
         for hidden in ["/data/keys/a.pem", "/database", "relative"] {
             assert_eq!(invocation.locate(hidden), None, "{hidden}");
         }
+    }
+
+    #[test]
+    fn the_output_of_a_template_is_read() {
+        let text = "# A header\n---\n# Source: a\n---\nkind: Service\nspec: {ports: []}\n---\n\
+            spec:\n  volumes:\n  containers:\n  - command: [etcd]\n    command: [etcd, --name=a]\n    \
+            args:\n    envFrom: null\n    volumeMounts: ~\n    env:\n    - name: ETCD_CORS\n      \
+            value:\n    - {name: ETCD_MAX_WALS, value: 7, valueFrom: null}\n---\n";
+        for text in [text.to_owned(), text.replace('\n', "\r\n")] {
+            let Invocation { flags, variables, .. } = parse(&text).unwrap();
+            assert_eq!(flags, ["--name=a"]);
+            assert_eq!(Vec::from_iter(variables.iter().map(|(_, value)| value)), ["", "7"]);
+        }
+        assert!(parse(&format!("{POD}---{POD}")).unwrap_err().contains("several pods"));
+        let open = parse(&POD.replace("value: a", "value: '{{ node }}'")).unwrap();
+        assert!(open.without_placeholders().unwrap_err().starts_with("--name has a placeholder"));
     }
 
     #[test]

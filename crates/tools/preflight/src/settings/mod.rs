@@ -114,8 +114,12 @@ impl Source {
     /// The source that the command line names, if any. `flags` are the words after `--`.
     pub(crate) fn of(values: &Values, mut flags: Vec<String>) -> Outcome<Option<Self>> {
         // Accept a command line that was pasted together with the program's name.
-        if flags.first().is_some_and(|word| !word.starts_with('-')) {
+        if flags.first().is_some_and(|word| !word.starts_with('-') && !word.contains('=')) {
             flags.remove(0);
+        }
+        let is_empty = |name: &&str| values.changed(name) && values.text(name).is_empty();
+        if let Some(name) = ["config-file", "env-file"].into_iter().find(is_empty) {
+            return Err(fail(format!("--{name} is empty; name the member's file")));
         }
         if values.changed("config-file") {
             flags.insert(0, format!("--config-file={}", values.text("config-file")));
@@ -149,6 +153,10 @@ impl Source {
                     let parsed = env_file::parse(&read_text(&env_file)?);
                     let parsed = parsed.map_err(|why| format!("{env_file}: {why}"))?;
                     report_ignored_lines(&env_file, &parsed, report);
+                    let unseen = parsed.unseen_settings(!flags.is_empty(), !variables.is_empty());
+                    if let Some(why) = unseen {
+                        return Err(format!("{env_file}: {why}; add the member's flags after --"));
+                    }
                     for (name, value) in parsed.variables {
                         variables.retain(|(earlier, _)| *earlier != name);
                         variables.push((name, value));
@@ -182,7 +190,7 @@ fn report_ignored_lines(path: &str, parsed: &env_file::Parsed, report: &mut Repo
         let message =
             format!("{path}: line {line} was not checked, because systemd ignores `export`");
         let remedy = "Remove the line. If an init script reads the file, remove only `export`.";
-        report.warning(Topic::Settings, message, remedy);
+        report.unchecked(Topic::Settings, message, remedy);
     }
     for line in &parsed.malformed {
         let message = format!("{path}: systemd ignores line {line}, which is not NAME=value");
@@ -224,7 +232,7 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
         return None;
     };
     let pid = if let Source::Process(pid) = source { Some(pid) } else { None };
-    let mut invocation = match source.read(report) {
+    let mut invocation = match source.read(report).and_then(Invocation::without_placeholders) {
         Ok(invocation) => invocation,
         Err(why) => {
             let remedy = "Correct this, or name the settings in another way (see --help).";
@@ -330,6 +338,10 @@ fn add_notice(notice: Notice, old_cas: &mut Vec<OldCa>, report: &mut Report) {
             let remedy = "Quorate accepts this setting. Change it only after the migration, \
                           because an older etcd may not start with the new name.";
             report.warning(Topic::Settings, line, remedy);
+        }
+        Notice::IgnoredKeys { path, keys } if keys.iter().any(|key| key == "apiVersion") => {
+            let message = format!("{path} is a manifest, not a configuration file");
+            report.unchecked(Topic::Settings, message, "Name it with --manifest.");
         }
         Notice::IgnoredKeys { path, keys } => {
             let message = format!("{path}: Quorate ignores the keys {}", keys.join(", "));
