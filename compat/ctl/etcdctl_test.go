@@ -36,6 +36,14 @@ func corpus(t *testing.T, file string, names []string, shells []*cli.Shell) {
 	t.Helper()
 	commands := cli.ParseCorpus(t, file)
 	for _, c := range commands {
+		if c.ExitCode != 0 {
+			for _, s := range shells {
+				if len(s.Tool) > 1 {
+					c.CheckRefusal(t, s.Run(t.Context(), c))
+				}
+			}
+			continue
+		}
 		start := time.Now()
 		var reporter testing.TB = t
 		if shortTimeout.MatchString(c.Text) {

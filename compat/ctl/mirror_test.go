@@ -81,6 +81,36 @@ func mirrorForeign(t *testing.T, ours []string, source, dest *harness.Member, a,
 	}
 }
 
+// TestCtlMirrorFailsAfterMissedDeletion hides a deletion from a mirror without --prune, by a compaction.
+func TestCtlMirrorFailsAfterMissedDeletion(t *testing.T) {
+	harness.Parallel(t)
+	tools, _ := ctlTools(t)
+	source, dest := harness.Launch(t, harness.Ours), harness.Launch(t, harness.Ours)
+	a, b := source.Client(), dest.Client()
+	putAll(t, a, "a/gone", "v", "b/stays", "v")
+	mirrors := map[string]*held{}
+	for _, prefix := range []string{"a/", "b/"} {
+		mirrors[prefix] = startTool(t, tools["quorate ctl"], source, "make-mirror", dest.Endpoint(), "--prefix="+prefix)
+		expect.Eventually(t, "the copy of "+prefix, func() bool { return fixture.CountKeys(b, prefix) == 1 })
+		expect.Succeeds(t)(nil, mirrors[prefix].cmd.Process.Signal(syscall.SIGSTOP))
+	}
+	source.Kill()
+	harness.MustStart(t, source)
+	expect.Eventually(t, "the deletion", func() bool { _, err := a.Delete(t.Context(), "a/gone"); return err == nil })
+	last := expect.ResultOf(a.Put(t.Context(), "b/new", "v"))(t).Header.Revision
+	expect.Succeeds(t)(a.Compact(t.Context(), last))
+	for _, mirror := range mirrors {
+		expect.Succeeds(t)(nil, mirror.cmd.Process.Signal(syscall.SIGCONT))
+	}
+	if code, said := mirrors["a/"].wait(); code != 1 || !strings.Contains(said, "has 1 key that the source lacks") {
+		t.Errorf("the mirror that missed a deletion: exit %d, %s", code, said)
+	}
+	// The other mirror has missed no deletion, and goes on after its new copy.
+	expect.Eventually(t, "the new copy", func() bool { return fixture.CountKeys(b, "b/new") == 1 })
+	fixture.MustPut(t, a, "b/later", "v")
+	expect.Eventually(t, "a later change", func() bool { return fixture.CountKeys(b, "b/later") == 1 })
+}
+
 // TestCtlMirrorEqualIDs mirrors between two clusters that were created with the same flags.
 func TestCtlMirrorEqualIDs(t *testing.T) {
 	harness.Parallel(t)

@@ -44,7 +44,7 @@ func TestGrpcProxyFlagsMatchEtcd(t *testing.T) {
 	taken := harness.FreePort()
 	free := "--listen-addr=" + fixture.LocalAddress(harness.FreePort())
 	for _, line := range []string{
-		"", "--help", "start --help", "nosuch", "start --nosuch", "start --max-concurrent-streams=x",
+		"", "--help", "start --help", "start --nosuch", "start --max-concurrent-streams=x",
 		"start --max-concurrent-streams=4294967296", "start --resolver-prefix=a", "start --resolver-ttl=5",
 		"start --resolver-prefix=a --resolver-ttl=5 --advertise-client-url=", "start --auto-tls --self-signed-cert-validity=0",
 		"start --tls-min-version=TLS1.1", "start --tls-max-version=x", "start --tls-min-version=TLS1.3 --tls-max-version=TLS1.2",

@@ -63,12 +63,25 @@ func TestTCPGatewayFlagsMatchEtcd(t *testing.T) {
 	harness.Parallel(t)
 	bins := fixture.ServerBinaries(t)
 	for _, line := range []string{
-		"gateway", "gateway --help", "gateway start --help", "gateway start --nosuch", "gateway nosuch", "gateway start --retry-delay=x",
+		"gateway", "gateway --help", "gateway start --help", "gateway start --nosuch", "gateway start --retry-delay=x",
 		"gateway start --endpoints=a", "gateway start --listen-addr=x", "gateway start --listen-addr=127.0.0.1:2379",
 		"gateway start --endpoints=http://localhost:23790", "gateway start --endpoints=127.0.0.1:9 --listen-addr=127.0.0.1:99999",
-		"gateway start --listen-addr=nosuch.invalid:1", "gateway start --endpoints=nosuch.invalid:1", "gateway start extra --endpoints=",
+		"gateway start --listen-addr=nosuch.invalid:1", "gateway start --endpoints=nosuch.invalid:1", "gateway start --endpoints=",
 	} {
 		compareWords(t, bins, strings.Fields(line)...)
+	}
+}
+
+// TestProxiesRejectUnusedWords asserts the failures for words that etcd's proxies ignore.
+func TestProxiesRejectUnusedWords(t *testing.T) {
+	harness.Parallel(t)
+	ours := cli.Utl{Tool: []string{fixture.OwnTools(t).Ours}, Dir: t.TempDir()}
+	for _, proxy := range []string{"gateway", "grpc-proxy"} {
+		for line, reason := range map[string]string{"nosuch": "unknown command", "start extra --endpoints=": "too many arguments"} {
+			if _, stderr, code := ours.Run(strings.Fields(proxy + " " + line)...); code != 1 || !strings.Contains(stderr, reason) {
+				t.Errorf("%s %s: exit %d, %s", proxy, line, code, stderr)
+			}
+		}
 	}
 }
 

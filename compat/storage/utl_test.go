@@ -61,6 +61,12 @@ func TestUtlOutputMatchesEtcdutl(t *testing.T) {
 		fixture.CopyAll(t, inputs, both[i].Dir)
 	}
 	lines := cli.ParseCorpus(t, filepath.Join("testdata", "utl.txt"))
+	lines = slices.DeleteFunc(lines, func(c cli.Command) bool {
+		if c.ExitCode != 0 {
+			c.CheckRefusal(t, both[1].See(c))
+		}
+		return c.ExitCode != 0
+	})
 	var seen [2][]string
 	done := make(chan int)
 	for i, u := range both {

@@ -149,6 +149,14 @@ func (s api2Shell) mask(text string) string {
 func api2Corpus(t testing.TB, commands []cli.Command, names []string, shells []api2Shell) {
 	t.Helper()
 	for _, c := range commands {
+		if c.ExitCode != 0 {
+			for _, s := range shells {
+				if len(s.Tool) > 1 {
+					c.CheckRefusal(t, s.see(t.Context(), c))
+				}
+			}
+			continue
+		}
 		out := cli.CompareShells(t, fmt.Sprintf("%d: %s", c.Line, c.Text), names, func(i int) string {
 			return shells[i].see(t.Context(), c)
 		})

@@ -264,6 +264,15 @@ fn a_renewal_replaces_the_keys_only_under_a_new_ca() {
 }
 
 #[test]
+fn a_certificate_that_is_not_yet_valid_is_not_ok() {
+    let (operator, mut parameters) = (Operator::new(), CertificateParams::default());
+    parameters.not_before = date_time_ymd(3000, 1, 2);
+    let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    fs::write(operator.path("a.crt"), certificate.pem()).unwrap();
+    assert_eq!(operator.list("a.crt", "status"), ["future"]);
+}
+
+#[test]
 fn a_renewal_adds_no_common_name() {
     let operator = Operator::new();
     for line in ["init a=x", "add-user proxy --no-common-name", "renew"] {

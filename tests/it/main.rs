@@ -5,6 +5,7 @@ mod bench;
 mod cert;
 mod cluster;
 mod command_line;
+mod commands;
 mod deploy;
 mod grpc;
 mod http;

@@ -36,6 +36,17 @@ type Command struct {
 	Stdin string
 	Lines int  // send SIGINT after this many lines of output; 0 waits for the exit
 	Mixed bool // the output is ordered by random IDs, so it is sorted before the comparison
+	// A line with an exit code is one that etcd's tool accepts, and that Quorate must refuse with Reason.
+	ExitCode int
+	Reason   string
+}
+
+// CheckRefusal asserts the result of a line with an ExitCode. out is the output of Quorate's tool.
+func (c Command) CheckRefusal(t testing.TB, out string) {
+	t.Helper()
+	if !strings.Contains(out, c.Reason) || !strings.HasSuffix(out, fmt.Sprintf("exit %d\n", c.ExitCode)) {
+		t.Errorf("line %d: %s\ngave:\n%s", c.Line, c.Text, out)
+	}
 }
 
 // ParseCorpus reads the commands of a corpus file. README.md describes the format.
@@ -55,6 +66,12 @@ func ParseCorpus(t *testing.T, file string) []Command {
 			t.Fatalf("%s:%d: %v", file, i+1, err)
 		}
 		c := Command{Line: i + 1, Text: line}
+		if n, ok := strings.CutPrefix(words[0], "@fails="); ok {
+			if c.ExitCode, err = strconv.Atoi(n); err != nil {
+				t.Fatalf("%s:%d: %v", file, i+1, err)
+			}
+			c.Reason, words = words[1], words[2:]
+		}
 		if n, ok := strings.CutPrefix(words[0], "@lines="); ok {
 			if c.Lines, err = strconv.Atoi(n); err != nil {
 				t.Fatalf("%s:%d: %v", file, i+1, err)

@@ -6,7 +6,7 @@
 //! 2. [`flush`] waits at most [`FLUSH_MAX`] for all queues together.
 
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::panic::Location;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use base::time::Timestamp;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
+use platform::text::for_terminal;
 use tokio::sync::oneshot;
 
 use super::line::{self, Line};
@@ -132,7 +133,8 @@ pub(super) fn emit(entry: &Entry) {
     let outputs = OUTPUTS.read();
     if outputs.is_empty() {
         // Without a started output, as in the command-line tools, write synchronously.
-        drop(io::stderr().write_all(&entry.bytes));
+        let escaped = io::stderr().is_terminal().then(|| for_terminal(&entry.bytes));
+        drop(io::stderr().write_all(escaped.as_ref().map_or(&entry.bytes[..], String::as_bytes)));
         return;
     }
     for output in outputs.iter() {

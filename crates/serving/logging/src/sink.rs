@@ -6,7 +6,7 @@
 //!    external log rotation needs no signal.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal as _, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -94,7 +94,19 @@ pub(super) fn stdout() -> io::Result<Box<dyn Sink>> {
 
 fn stream(of: &impl AsFd) -> io::Result<Box<dyn Sink>> {
     let file = File::from(of.as_fd().try_clone_to_owned()?);
+    if file.is_terminal() {
+        return Ok(Box::new(Terminal(Lines::new(file))));
+    }
     Ok(Box::new(Lines::new(file)))
+}
+
+/// A terminal, which the names and keys in a line must not control.
+struct Terminal(Lines<File>);
+
+impl Sink for Terminal {
+    fn write(&mut self, entry: &Entry) -> io::Result<()> {
+        self.0.write(platform::text::for_terminal(&entry.bytes).as_bytes())
+    }
 }
 
 /// A log file that is reopened when its path no longer refers to it.

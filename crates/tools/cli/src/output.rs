@@ -1,8 +1,13 @@
 //! Accesses the standard streams, and defines the formats of `--write-out`.
+//!
+//! *Invariants.* Except through [`print_raw`], a terminal gets no control sequence, so a command
+//! may print stored text as it is. A pipe or a file gets the exact bytes.
 
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::sync::LazyLock;
 
 use base::go;
+use platform::text::for_terminal;
 
 use crate::failure::{self, Failure, Outcome, bad_args};
 use crate::flag::{Flag, Values};
@@ -59,8 +64,14 @@ pub fn wants_json(values: &Values) -> Outcome<bool> {
     }
 }
 
-/// Writes to stdout.
+/// Writes to stdout, with escapes if that is a terminal.
 pub fn print(bytes: &[u8]) -> Outcome {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+    if *IS_TERMINAL { print_raw(for_terminal(bytes).as_bytes()) } else { print_raw(bytes) }
+}
+
+/// Writes to stdout without escapes, even if that is a terminal.
+pub fn print_raw(bytes: &[u8]) -> Outcome {
     let mut stdout = io::stdout().lock();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| not_written(&error))
 }
@@ -70,9 +81,16 @@ pub fn print_line(line: impl std::fmt::Display) -> Outcome {
     print(format!("{line}\n").as_bytes())
 }
 
-/// Writes `line` and a newline to stderr. A write error is ignored, because it cannot be reported.
+/// Writes `line` and a newline to stderr.
 pub fn report(line: impl std::fmt::Display) {
-    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+    report_text(&format!("{line}\n"));
+}
+
+/// Writes to stderr, with escapes if that is a terminal. A write error is ignored, because it
+/// cannot be reported.
+pub fn report_text(text: &str) {
+    let escaped = io::stderr().is_terminal().then(|| for_terminal(text.as_bytes()));
+    let _ = io::stderr().write_all(escaped.as_deref().unwrap_or(text).as_bytes());
 }
 
 /// Warns if other users may access a file with secrets that the command has written.

@@ -3,7 +3,6 @@
 //! *Contract.* cobra v1.10.2 `command.go`, and `main.go` of etcdctl and of etcdutl v3.7.
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -11,7 +10,7 @@ use std::sync::OnceLock;
 use crate::command::{self, Arg, Call, Command, Parsed, Running, Style};
 use crate::failure::{self, Failure, Outcome};
 use crate::help;
-use crate::output::print;
+use crate::output::{print, report_text};
 
 /// The name by which the user called the tool.
 static NAME: OnceLock<String> = OnceLock::new();
@@ -93,7 +92,7 @@ pub fn exit(
     match dispatch(args.map(OsString::into_vec).collect()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            let _ = std::io::stderr().write_all(failure.text.as_bytes());
+            report_text(&failure.text);
             ExitCode::from(failure.code)
         }
     }

@@ -13,7 +13,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -390,7 +389,7 @@ fn report_unreached(endpoint: &str, error: &ConnectError, cacert: &str) {
     let fields = [("endpoint", endpoint), ("error", &error.to_string())];
     let mut text = log_line("warn", "cannot connect to the endpoint", &fields);
     text.extend(error.hint(cacert));
-    let _ = std::io::stderr().write_all(text.as_bytes());
+    cli::output::report_text(&text);
 }
 
 /// Runs `work`, and fails with [`RequestError::Deadline`] if it does not finish in time.

@@ -1,8 +1,5 @@
 //! The responses of the keys API, and their output formats.
 //!
-//! *Invariants.* Values are printed unchanged, including terminal control characters, because
-//! scripts read them.
-//!
 //! *Contract.* `client/keys.go` and `etcdctl/ctlv2/command/format.go` of etcd v3.4.
 
 use std::fmt::Write as _;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use cli::command::{Call, Command, Group};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::Flag;
+use cli::output::print_raw;
+use platform::text::for_terminal;
 use proto::quorate::v1::{SlowRequest, TopRequest, TopResponse, Traffic};
 use serde_json::{Value, json};
 
@@ -67,15 +69,15 @@ async fn run(call: &mut Call) -> Outcome {
     let mut top = context.explorer.top(&request).await.map_err(failed)?;
     for _ in 0..if count == 0 { i64::MAX } else { count } {
         let report = top.next().await.map_err(failed)?;
-        let out = match (context.is_json, redraws) {
-            (true, _) => format!("{}\n", json(&report)),
+        match (context.is_json, redraws) {
+            (true, _) => context.print(&format!("{}\n", json(&report))),
             (false, true) => {
                 let screen = Screen::of_stdout();
-                screen.redraw(&tables(&context, &report, screen))
+                let text = for_terminal(tables(&context, &report, screen).as_bytes());
+                print_raw(screen.redraw(&text).as_bytes()).map_err(super::as_error)
             }
-            (false, false) => tables(&context, &report, Screen::UNLIMITED) + "\n",
-        };
-        context.print(&out)?;
+            (false, false) => context.print(&(tables(&context, &report, Screen::UNLIMITED) + "\n")),
+        }?;
     }
     context.require_all(&request.prefix).await
 }

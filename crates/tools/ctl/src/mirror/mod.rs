@@ -26,7 +26,6 @@ mod map;
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::io::Write as _;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -40,7 +39,7 @@ use tonic::Code;
 
 use super::client::{Client, RequestError};
 use super::events::{Ended, Events};
-use super::global::{self, Settings, log_line};
+use super::global::{self, Settings};
 use super::hint;
 use super::print::print;
 use identity::Seen;
@@ -327,7 +326,7 @@ impl Mirror {
 
 #[track_caller]
 fn log(message: &str, fields: &[(&str, &str)]) {
-    let _ = std::io::stderr().write_all(log_line("warn", message, fields).as_bytes());
+    global::log("warn", message, fields);
 }
 
 #[cfg(test)]

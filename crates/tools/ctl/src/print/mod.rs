@@ -13,12 +13,11 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::io::{self, Write as _};
 use std::time::Duration;
 
 use base::go;
 use cli::failure::{self, Failure, Outcome};
-use cli::output::unsupported;
+use cli::output::{print_raw, report_text, unsupported};
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::mvccpb;
@@ -112,8 +111,17 @@ impl Printer {
     pub(crate) fn print(&self, output: &Output) -> Outcome {
         let text = self.render(output)?;
         let errors = crate::hint::add(String::from_utf8_lossy(&text.err).into_owned());
-        let _ = io::stderr().write_all(errors.as_bytes());
-        print(&text.out)
+        report_text(&errors);
+        // Recipes for Kubernetes pipe the values of `kubectl exec -it ... etcdctl get` into decoders.
+        let has_values = matches!(
+            output,
+            Output::Del(_) | Output::Get(_) | Output::Put(_) | Output::Txn(_) | Output::Watch(_)
+        );
+        if has_values && cli::tool::is_etcd_link() {
+            print_raw(&text.out)
+        } else {
+            print(&text.out)
+        }
     }
 
     /// Renders the output of a command without printing it.
