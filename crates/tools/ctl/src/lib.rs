@@ -217,7 +217,7 @@ mod tests {
         fn visit(path: &[&'static Command]) {
             let command = path[path.len() - 1];
             let args = match command.args {
-                command::Args::OneOf(choices) => words(choices[0]),
+                Args::OneOf(choices) => words(choices[0]),
                 _ => Vec::new(),
             };
             assert!(matches!(command::parse(path, vec![], args), Ok(Parsed::Call(_))));

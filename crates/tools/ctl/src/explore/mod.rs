@@ -125,7 +125,7 @@ impl Context {
         self.bar.suspend(|| report(line));
     }
 
-    /// Fails if the caller may read only a part of `prefix`, so that a printed result may lack keys.
+    /// Fails if the caller may read only a part of `prefix`, so that a result may lack keys.
     async fn require_all(&self, prefix: &[u8]) -> Outcome {
         match self.explorer.subtree(prefix, 0, self.is_serializable).await {
             Ok(subtree) if !subtree.is_restricted => Ok(()),

@@ -112,7 +112,7 @@ impl Printer {
         let text = self.render(output)?;
         let errors = crate::hint::add(String::from_utf8_lossy(&text.err).into_owned());
         report_text(&errors);
-        // Recipes for Kubernetes pipe the values of `kubectl exec -it ... etcdctl get` into decoders.
+        // Kubernetes users pipe the values of `kubectl exec -it ... etcdctl get` into decoders.
         let has_values = matches!(
             output,
             Output::Del(_) | Output::Get(_) | Output::Put(_) | Output::Txn(_) | Output::Watch(_)

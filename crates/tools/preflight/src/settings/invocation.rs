@@ -76,11 +76,11 @@ impl Invocation {
     /// Fails if a setting has a placeholder, which a template or a unit has yet to fill in. A
     /// running member has its final values.
     pub(super) fn without_placeholders(self) -> Result<Self, String> {
-        let is_open = |text: &str| self.program.is_empty() && text.contains("{{");
-        let flag = self
-            .flags
-            .iter()
-            .find(|word| is_open(word) || self.program.is_empty() && word.contains("${"));
+        if !self.program.is_empty() {
+            return Ok(self);
+        }
+        let is_open = |text: &str| text.contains("{{");
+        let flag = self.flags.iter().find(|word| is_open(word) || word.contains("${"));
         let flag = flag.and_then(|word| word.split('=').next());
         let mut variables = self.variables.iter().filter(|(name, _)| name.starts_with("ETCD_"));
         let variable = variables.find(|(_, value)| is_open(value)).map(|(name, _)| name.as_str());

@@ -172,7 +172,8 @@ spec:
     #[test]
     fn the_output_of_a_template_is_read() {
         let text = "# A header\n---\n# Source: a\n---\nkind: Service\nspec: {ports: []}\n---\n\
-            spec:\n  volumes:\n  containers:\n  - command: [etcd]\n    command: [etcd, --name=a]\n    \
+            spec:\n  volumes:\n  containers:\n  - command: [etcd]\n    \
+            command: [etcd, --name=a]\n    \
             args:\n    envFrom: null\n    volumeMounts: ~\n    env:\n    - name: ETCD_CORS\n      \
             value:\n    - {name: ETCD_MAX_WALS, value: 7, valueFrom: null}\n---\n";
         for text in [text.to_owned(), text.replace('\n', "\r\n")] {
