@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/xml"
@@ -20,8 +21,9 @@ import (
 )
 
 const (
-	s3Key    = "quorate"
-	s3Secret = "quorate-secret"
+	// The key and the secret have the form that Garage demands.
+	s3Key    = "GK0123456789abcdef01234567"
+	s3Secret = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"
 	s3Region = "us-east-1"
 
 	// MinIO refuses to serve on this port, although its console is off.
@@ -31,14 +33,14 @@ const (
 	BackupPrefix = "prod/"
 )
 
-// s3 is the MinIO server that all tests share. It runs while a test has a bucket.
+// s3 is the server that all tests share. It runs while a test has a bucket.
 var s3 struct {
 	sync.Mutex
 	server         *s3Server
 	users, buckets int
 }
 
-// s3Server is a running MinIO, with its objects and its log in dir.
+// s3Server is a running MinIO or Garage, with its objects and its log in dir.
 type s3Server struct {
 	address, dir string
 	cmd          *exec.Cmd
@@ -115,42 +117,52 @@ func (s *s3Server) newBucket(t testing.TB, name string) *Bucket {
 	}
 }
 
-// mustStartS3 starts a server with a new directory in parent. The command line begins with wrapper.
+// mustStartS3 starts a server with a new directory in parent. The command line begins with wrapper. The server is MinIO,
+// unless COMPAT_S3 is "garage".
 func mustStartS3(t testing.TB, parent string, wrapper ...string) *s3Server {
 	t.Helper()
 	useS3Credentials()
-	Need(t, "minio")
+	name := cmp.Or(os.Getenv("COMPAT_S3"), "minio")
+	Need(t, name)
 	// The wrapper gets no PATH, so it needs the full name.
-	program, err := exec.LookPath("minio")
+	program, err := exec.LookPath(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := os.MkdirTemp(parent, "minio")
+	dir, err := os.MkdirTemp(parent, name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	log, err := os.Create(filepath.Join(dir, "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
 	port := FreePort()
 	if port == minioConsolePort {
 		port = FreePort()
 	}
-	address := fmt.Sprintf("127.0.0.1:%d", port)
-	words := append(wrapper, program, "server", "--quiet", "--address", address,
-		"--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "data"))
-	cmd := exec.Command(words[0], words[1:]...)
-	cmd.Env = []string{"HOME=" + dir, "MINIO_ROOT_USER=" + s3Key, "MINIO_ROOT_PASSWORD=" + s3Secret,
-		"MINIO_UPDATE=off", "MINIO_BROWSER=off"}
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
+	s := &s3Server{address: fmt.Sprintf("127.0.0.1:%d", port), dir: dir}
+	if name == "garage" {
+		err = s.startGarage(wrapper, program)
+	} else {
+		err = s.start(append(wrapper, program, "server", "--quiet", "--address", s.address,
+			"--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "data")),
+			"MINIO_ROOT_USER="+s3Key, "MINIO_ROOT_PASSWORD="+s3Secret, "MINIO_UPDATE=off", "MINIO_BROWSER=off")
+	}
+	if err != nil {
 		os.RemoveAll(dir)
 		t.Fatal(err)
 	}
-	return &s3Server{address: address, dir: dir, cmd: cmd}
+	return s
+}
+
+func (s *s3Server) start(words []string, variables ...string) error {
+	log, err := os.Create(filepath.Join(s.dir, "log"))
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	s.cmd = exec.Command(words[0], words[1:]...)
+	s.cmd.Env = append(variables, "HOME="+s.dir)
+	s.cmd.Stdout, s.cmd.Stderr = log, log
+	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return s.cmd.Start()
 }
 
 func (s *s3Server) stop() {

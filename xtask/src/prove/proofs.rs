@@ -235,11 +235,13 @@ pub(super) const PROOFS: &[Proof] = &[
                 at most two seconds of writes, and 200 past moments equal a model. An outage of \
                 ten minutes does not affect writes. Also measures the cost per put, the time and \
                 memory of a restore, and the requests per day. A backup in Azurite, the emulator \
-                of Azure Storage, is read with each kind of credentials.",
+                of Azure Storage, is read with each kind of credentials. The short tests run on \
+                MinIO and on Garage.",
         commands: &[
             BUILD,
             long!("^TestAzuriteHoldsABackup$", &[]),
             compat!("^TestBackup.*$", &[("COMPAT_SEED", "SEED")]),
+            compat!("^TestBackup.*$", &[("COMPAT_SEED", "SEED"), ("COMPAT_S3", "garage")]),
             long!("^TestBackupLongOutage$", &[SCALE]),
             long!("^TestBackupOverhead$", &[]),
             long!("^TestBackupRestoreSize$", &[SCALE]),
