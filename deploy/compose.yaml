@@ -1,10 +1,10 @@
 # Three members in containers, each with its own volume:
 #
 #   docker compose -f deploy/compose.yaml up --build
-#   etcdctl --endpoints localhost:2379,localhost:22379,localhost:32379 endpoint status -w table
+#   etcdctl --endpoints 127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379 endpoint status -w table
 #
 # The members find each other by their service names, and clients on the host use the published
-# ports. There is no TLS, so use this only for experiments and not on a shared network.
+# ports. There are neither TLS nor users, so the ports are published only on the loopback address.
 
 x-member: &member
   build:
@@ -38,7 +38,7 @@ services:
       ETCD_NAME: infra1
       ETCD_ADVERTISE_CLIENT_URLS: http://infra1:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://infra1:2380
-    ports: ["2379:2379"]
+    ports: ["127.0.0.1:2379:2379"]
     volumes: ["infra1:/data"]
 
   infra2:
@@ -49,7 +49,7 @@ services:
       ETCD_NAME: infra2
       ETCD_ADVERTISE_CLIENT_URLS: http://infra2:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://infra2:2380
-    ports: ["22379:2379"]
+    ports: ["127.0.0.1:22379:2379"]
     volumes: ["infra2:/data"]
 
   infra3:
@@ -60,7 +60,7 @@ services:
       ETCD_NAME: infra3
       ETCD_ADVERTISE_CLIENT_URLS: http://infra3:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://infra3:2380
-    ports: ["32379:2379"]
+    ports: ["127.0.0.1:32379:2379"]
     volumes: ["infra3:/data"]
 
 volumes:

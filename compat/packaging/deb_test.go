@@ -31,6 +31,7 @@ func debInstallUpgradeRemove(t *testing.T, m *machine) {
 	m.shell(t, installDeb)
 	m.requireServiceActions(t, "start")
 	requireText(t, m.shell(t, "stat -c '%U %G %a' /var/lib/etcd"), "etcd etcd 700")
+	requireText(t, m.shell(t, "stat -c '%U %a' "+debSettings), "root 600")
 	m.serve(t, 2379, "installed")
 
 	m.write(t, debSettings, editedSettings)

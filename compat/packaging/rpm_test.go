@@ -50,6 +50,7 @@ func rpmInstallUpgradeErase(t *testing.T, m *machine) {
 	requireText(t, m.rpm(t, "--install", file), "systemctl enable --now etcd")
 	m.requireServiceActions(t)
 	requireText(t, m.shell(t, "stat -c '%U %G %a' /var/lib/etcd"), "etcd etcd 700")
+	requireText(t, m.shell(t, "stat -c '%U %a' "+rpmSettings), "root 600")
 	m.serve(t, 2379, "installed")
 
 	// A reinstallation runs the same scripts with the same arguments as an upgrade.

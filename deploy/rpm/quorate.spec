@@ -83,7 +83,7 @@ fi
 %files
 %defattr(-, root, root, -)
 # The directory is not owned, so that an existing one with private keys keeps its mode.
-%config(noreplace) /etc/etcd/etcd.conf
+%config(noreplace) %attr(0600, root, root) /etc/etcd/etcd.conf
 /usr/bin/*
 /usr/lib/systemd/system/etcd.service
 /usr/share/bash-completion/completions/*

@@ -152,6 +152,9 @@ fn the_containers_are_one_cluster() {
             cluster.members().find(|(name, _)| *name == config.name).expect("its own name");
         assert_eq!(urls, config.initial_advertise_peer_urls, "{service}");
         assert!(config.auto_join.is_enabled, "{service}");
+        for port in settings["ports"].as_array().expect("a list") {
+            assert!(port.as_str().expect("a text").starts_with("127.0.0.1:"), "{service}");
+        }
         clusters.insert(config.name.clone(), cluster);
     }
     assert_eq!(clusters.len(), 3);

@@ -30,6 +30,8 @@ pub(super) fn build(staged: &Staged, root: &Path, out: &Path) -> Result<()> {
     for (name, path) in INSTALLED {
         tool::write(&root.join(path), definitions.render(name)?)?;
     }
+    // The settings may get the credentials of the backup's store.
+    tool::set_mode(&root.join("etc/default/etcd"), 0o600)?;
     follow_debian_layout(staged, root)?;
     write_control_files(&definitions, root)?;
 
