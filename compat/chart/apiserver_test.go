@@ -190,6 +190,7 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 	s.checkSelfSignedPeers()
 	s.checkNewDependency()
 	s.checkRestore()
+	s.checkScheduledSnapshots()
 
 	// The server rejects an upgrade that changes an immutable field of the StatefulSet.
 	must(t, s.deploy("old", []string{"testdata/bitnami-layout"}))

@@ -28,7 +28,7 @@ func asYAML(t *testing.T, o object) string {
 
 func TestBackupValuesReachOnlyTheMembers(t *testing.T) {
 	t.Parallel()
-	objects := render(t, ours(slices.Concat(backedUp, []string{"auth.existingSecret=s"})...))
+	objects := render(t, ours(slices.Concat(backedUp, passwordOnly)...))
 	set := objects.all("StatefulSet")[0]
 	flags := slices.DeleteFunc(set.Spec.Template.Spec.Containers[0].Args, func(flag string) bool {
 		return !strings.HasPrefix(flag, "--backup-")
@@ -84,6 +84,20 @@ func TestBadBackupValuesAreRejected(t *testing.T) {
 		// The first line of the error repeats the command.
 		if _, message, _ := strings.Cut(fmt.Sprint(err), "\n"); !strings.Contains(message, bad.reason) {
 			t.Errorf("%s: got %v, want an error about %s", bad.values, err, bad.reason)
+		}
+	}
+}
+
+func TestChartAndMemberAcceptTheSameTimes(t *testing.T) {
+	t.Parallel()
+	for value, flag := range map[string]string{"interval": "--backup-interval=", "retention": "--backup-retention="} {
+		for _, text := range []string{"2w", "1d12h", "1.5d", "70000d", "9ms", "1..s", "9999999h", "0s", "10ms", "1.5h30m", "14d"} {
+			_, chart := output(append([]string{"helm", "template"}, ours("backup.to=file:///b", "backup."+value+"="+text)...)...)
+			// A member checks its times before its data directory, which it cannot create here.
+			_, member := output(packaged+"/quorate", "--data-dir=/dev/null/data", "--backup-to=file:///b", flag+text)
+			if isAccepted := strings.Contains(fmt.Sprint(member), "Not a directory"); isAccepted != (chart == nil) {
+				t.Errorf("%s%s: the chart returns %v, and the member %v", flag, text, chart, member)
+			}
 		}
 	}
 }

@@ -32,8 +32,8 @@ func TestOtherSettings(t *testing.T) {
 	t.Parallel()
 	for name, values := range map[string][]string{
 		"no client certificates": slices.Concat(secure, []string{"tls.client.requireCertificate=false"}),
-		"self-signed peers":      slices.Concat(secure, []string{"tls.peer.selfSigned=true"}),
-		"password without TLS":   {"auth.existingSecret=" + rootSecret},
+		"self-signed peers":      slices.Concat(secure, []string{"tls.peer.selfSigned=true", "tls.peer.protectedOtherwise=true"}),
+		"password without TLS":   passwordOnly,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -65,7 +65,7 @@ func TestTakeover(t *testing.T) {
 			r.secrets["kv-etcd-jwt-token"] = map[string][]byte{"jwt-token.pem": []byte(run(t, "openssl", "genrsa", "-traditional"))}
 			r.helm("install", []string{"testdata/bitnami-layout", "--set", "jwt=true"})
 			// The job turns on authentication in real etcd, as Bitnami's first start does.
-			chart := takeover("auth.existingSecret="+rootSecret, "auth.token.type=jwt")
+			chart := takeover(append(passwordOnly, "auth.token.type=jwt")...)
 			_, err = r.runHooks(render(t, chart), "post-install")
 			must(t, err)
 			r.writer = r.startWriter()

@@ -172,3 +172,15 @@ func TestShrinkingNeverCostsTheQuorum(t *testing.T) {
 	r.reconcile()
 	r.check("a refused upgrade", -1)
 }
+
+func TestRollbackStopsAtARestore(t *testing.T) {
+	t.Parallel()
+	r := install(t, []int{0}, quick...)
+	before, restored := render(t, ours(r.values...)), render(t, ours(append(r.values, "restore.id=a")...))
+	_, err := r.runHooks(before, "pre-rollback")
+	must(t, err)
+	r.apply(restored)
+	_, err = r.runHooks(restored, "pre-rollback")
+	must(t, err)
+	r.requireFailure("pre-rollback", "a-restore-has-replaced-the-data")
+}

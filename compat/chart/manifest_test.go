@@ -109,6 +109,9 @@ var secure = []string{
 	"auth.existingSecret=" + rootSecret,
 }
 
+// passwordOnly holds the values for a root password without TLS.
+var passwordOnly = []string{"auth.existingSecret=" + rootSecret, "tls.peer.protectedOtherwise=true"}
+
 // everything turns on every object of the chart.
 var everything = slices.Concat(secure, []string{
 	"metrics.serviceMonitor.enabled=true", "metrics.prometheusRule.enabled=true", "podAntiAffinityPreset=hard",

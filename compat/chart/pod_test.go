@@ -141,7 +141,10 @@ func (p *pod) command() *exec.Cmd {
 			value = p.name
 		}
 		if key := variable.ValueFrom.ConfigMapKeyRef; key != nil {
-			value = p.cluster.applied.Load().named("ConfigMap", key.Name).Data[key.Key]
+			// The kubelet leaves out the variable for an optional key that is missing.
+			if value = p.cluster.applied.Load().named("ConfigMap", key.Name).Data[key.Key]; value == "" {
+				continue
+			}
 		}
 		environment = append(environment, variable.Name+"="+value)
 		references = append(references, "$("+variable.Name+")", value)

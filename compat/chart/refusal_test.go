@@ -213,9 +213,9 @@ func (s *apiServer) checkSecurity() {
 	s.fails("guarded", []string{chartPath, "--set", "replicaCount=4"}, "--reuse-values")
 	s.refuses("guarded", ours("tls.peer.enabled=true"), "drop client TLS")
 	for value, reason := range map[string]string{
-		"tls.client.requireCertificate=false": "drop client certificate checks",
-		"tls.peer.selfSigned=true":            "drop peer certificate checks",
-		"auth.existingSecret=":                "drop the root password",
+		"tls.client.requireCertificate=false":                       "drop client certificate checks",
+		"tls.peer.selfSigned=true,tls.peer.protectedOtherwise=true": "drop peer certificate checks",
+		"auth.existingSecret=":                                      "drop the root password",
 	} {
 		s.refuses("guarded", reusing(value), reason)
 	}
@@ -225,7 +225,7 @@ func (s *apiServer) checkSecurity() {
 func (s *apiServer) checkTakeover() {
 	must(s.t, s.deploy("taken", []string{"testdata/bitnami-layout", "--set", "secure=true"}))
 	const matching = "tls.peer.enabled=true,tls.peer.selfSigned=true,auth.existingSecret=taken-etcd," +
-		"tls.client.enabled=true,tls.client.requireCertificate=false"
+		"tls.client.enabled=true,tls.client.requireCertificate=false,tls.peer.protectedOtherwise=true"
 	for value, reason := range map[string]string{
 		"tls.peer.enabled=false,tls.peer.selfSigned=false": "peer URL",
 		"clusterDomain=other":                              "peer URL",
@@ -269,8 +269,9 @@ func (s *apiServer) checkExposedTakeover() {
 	s.refuses("open", takeover("skipCheck.immutable=2"), "drop ETCD_CIPHER_SUITES")
 	must(s.t, s.send("DELETE", setsPath+"/open-etcd", nil))
 	s.refuses("open", takeover(), "service.type")
-	s.refuses("open", takeover("service.type=LoadBalancer"), `service.loadBalancerSourceRanges (now ["10.0.0.0/8"])`)
-	const ranges = "service.type=LoadBalancer,service.loadBalancerSourceRanges={10.0.0.0/8}"
+	const balancer = "service.type=LoadBalancer,service.protectedOtherwise=true"
+	s.refuses("open", takeover(balancer), `service.loadBalancerSourceRanges (now ["10.0.0.0/8"])`)
+	const ranges = balancer + ",service.loadBalancerSourceRanges={10.0.0.0/8}"
 	s.refuses("open", takeover(ranges), "scheme in service.annotations")
 	matching := takeover(ranges, "service.annotations.scheme=internal")
 	s.refuses("open", matching, "NetworkPolicy open-etcd")
@@ -278,7 +279,7 @@ func (s *apiServer) checkExposedTakeover() {
 	must(s.t, s.send("PATCH", policy, `{"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}}`))
 	must(s.t, s.deploy("open", matching))
 	must(s.t, s.send("GET", policy, nil))
-	s.refuses("open", takeover("service.type=LoadBalancer"), "service.loadBalancerSourceRanges")
+	s.refuses("open", takeover(balancer), "service.loadBalancerSourceRanges")
 }
 
 func (s *apiServer) checkUnfinishedRollout() {
@@ -327,4 +328,27 @@ func (s *apiServer) checkRestore() {
 	must(s.t, s.deploy("lost", reusing("restore.from=")))
 	s.refuses("lost", reusing(restore), "choose a new restore.id")
 	s.refuses("lost", append(ours(), "--reset-values"), "would leave their data")
+
+	s.createClaim("data-lost-quorate-1")
+	_, err := s.helm("uninstall", "lost")
+	must(s.t, err)
+	s.refuses("lost", ours(), "would leave their data in /data/restored-monday")
+	must(s.t, s.deploy("lost", ours("restore.id=monday")))
+	must(s.t, s.send("PATCH", setsPath+"/lost-quorate", `{"spec": {"replicas": 0}}`))
+	must(s.t, s.deploy("lost", append(ours("restore.from=/file,restore.id=friday"), "--force-conflicts")))
+	objects, err := s.helm("get", "manifest", "lost")
+	must(s.t, err)
+	if !strings.Contains(objects, "restored-monday: --a-restore-has") || strings.Contains(objects, "restored-friday:") {
+		s.t.Errorf("the record must name the first restore as replaced, and not the second:\n%s", objects)
+	}
+}
+
+func (s *apiServer) checkScheduledSnapshots() {
+	must(s.t, s.deploy("saved", []string{"testdata/bitnami-layout", "--set", "snapshots=true"}))
+	s.refuses("saved", takeover(), "stop the scheduled snapshots")
+	s.refuses("saved", takeover("backup.to=s3://bucket"), "PersistentVolumeClaim saved-etcd-snapshotter")
+	const claim = claimsPath + "/saved-etcd-snapshotter"
+	must(s.t, s.send("PATCH", claim, `{"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}}`))
+	must(s.t, s.deploy("saved", takeover("backup.to=s3://bucket")))
+	must(s.t, s.send("GET", claim, nil))
 }

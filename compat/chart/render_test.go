@@ -41,8 +41,22 @@ func TestBadValuesAreRejected(t *testing.T) {
 		"extraArgs={--config-file,/file}":                "ignore the chart's flags",
 		"extraEnvVars[0].name=ETCD_DATA_DIR":             "ETCD_DATA_DIR and the same flag",
 		"extraArgs={--initial-cluster=a}":                "ETCD_INITIAL_CLUSTER and the same flag",
-		"auth.rbac.create=true":                          "rbac",
-		"fullnameOverride=" + strings.Repeat("n", 53):    "52 characters",
+		"auth.existingSecret=s":                          "tls.peer.protectedOtherwise",
+		"tls.client.enabled=true":                        "tls.peer.protectedOtherwise",
+		"auth.existingSecret=s,tls.peer.enabled=true,tls.peer.selfSigned=true": "tls.peer.protectedOtherwise",
+		"service.type=LoadBalancer":      "service.protectedOtherwise",
+		"service.externalIPs={10.0.0.1}": "service.protectedOtherwise",
+		"service.type=NodePort,tls.client.enabled=true,tls.client.requireCertificate=false": "service.protectedOtherwise",
+		"auth.token.type=jwt,auth.token.ttl=1d":                                             "auth.token.ttl",
+		"auth.token.signMethod=rs256":                                                       "signMethod",
+		"extraArgs={--peer-cert-allowed-cn=a}":                                              "checks no certificates",
+		"service.type=NodePort,extraArgs={--trusted-ca-file=/ca}":                           "service.protectedOtherwise",
+		"clusterDomain=a b":                                                                 "clusterDomain",
+		"persistence.accessModes={ReadOnlyMany}":                                            "accessModes",
+		"restore.from=/f,restore.id=a,restore.at=2026-02-30T00:00:00Z":                      "restore.at",
+		"restore.from=/f,restore.id=a,restore.revision=99999999999999999999":                "revision",
+		"auth.rbac.create=true":                                                             "rbac",
+		"fullnameOverride=" + strings.Repeat("n", 53):                                       "52 characters",
 	} {
 		_, err := output(append([]string{"helm", "template", releaseName}, ours(value)...)...)
 		// The first line of the error repeats the command.
@@ -56,6 +70,18 @@ func TestSimilarValuesAreAccepted(t *testing.T) {
 	t.Parallel()
 	render(t, ours("image.repository=host:5000/quorate", "extraArgs={--log-level,warn}",
 		"extraEnvVars[0].name=ETCD_QUOTA_BACKEND_BYTES"))
+	for _, values := range []string{
+		"tls.client.enabled=true,tls.client.requireCertificate=false",
+		"service.type=NodePort,tls.client.enabled=true,tls.peer.enabled=true,extraArgs={--peer-cert-allowed-cn=a}",
+		"service.type=LoadBalancer,auth.existingSecret=s,tls.peer.protectedOtherwise=true",
+		"service.type=LoadBalancer,service.protectedOtherwise=true",
+		"auth.token.type=jwt,auth.token.ttl=1h30m,auth.token.signMethod=EdDSA",
+		"restore.from=/f,restore.id=a,restore.at=2026-02-28T00:00:00.5+01:00,restore.bumpRevision=1000000000",
+	} {
+		if service := render(t, ours(values)).named("Service", "kv-quorate"); strings.Contains(asYAML(t, service), "protected") {
+			t.Errorf("%s: the service has a field that Kubernetes does not know", values)
+		}
+	}
 }
 
 func TestVersionIsTheWorkspaceVersion(t *testing.T) {
@@ -114,7 +140,7 @@ func TestHelmTestUsesTheServiceAndIsNotPartOfIt(t *testing.T) {
 
 func TestJobsHaveADeadline(t *testing.T) {
 	t.Parallel()
-	for _, job := range render(t, ours("auth.existingSecret=s", "jobs.wait=1m30s")).all("Job") {
+	for _, job := range render(t, ours(append(passwordOnly, "jobs.wait=1m30s")...)).all("Job") {
 		if got := job.Spec.ActiveDeadlineSeconds; got != 90+45 {
 			t.Errorf("the deadline of %s is %d s", job.Metadata.Name, got)
 		}
@@ -123,7 +149,7 @@ func TestJobsHaveADeadline(t *testing.T) {
 
 func TestJobsHaveLabelsForNetworkPolicies(t *testing.T) {
 	t.Parallel()
-	for _, job := range render(t, takeover("auth.existingSecret=s", "jobs.podLabels.a=b")).all("Job") {
+	for _, job := range render(t, takeover(append(passwordOnly, "jobs.podLabels.a=b")...)).all("Job") {
 		if labels := job.Spec.Template.Metadata.Labels; labels["kv-etcd-client"] != "true" || labels["a"] != "b" {
 			t.Errorf("the pod of %s has the labels %v", job.Metadata.Name, labels)
 		}
@@ -132,7 +158,7 @@ func TestJobsHaveLabelsForNetworkPolicies(t *testing.T) {
 
 func TestRollbackTurnsAuthenticationOn(t *testing.T) {
 	t.Parallel()
-	job := render(t, ours("auth.existingSecret=s")).named("Job", "kv-quorate-auth")
+	job := render(t, ours(passwordOnly...)).named("Job", "kv-quorate-auth")
 	if hooks := job.Metadata.Annotations["helm.sh/hook"]; !strings.Contains(hooks, "post-rollback") {
 		t.Errorf("the job runs at %q", hooks)
 	}

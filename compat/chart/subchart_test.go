@@ -22,7 +22,7 @@ func parentChart(t *testing.T) string {
 		"charts/quorate.tgz": string(archive),
 		"Chart.yaml": `{apiVersion: v2, name: parent, version: 1.0.0,
   dependencies: [{name: quorate, alias: etcd, version: "*", condition: etcd.enabled}]}`,
-		"values.yaml":           "etcd: {enabled: true, image: {repository: quorate}, auth: {existingSecret: shared}}",
+		"values.yaml":           "etcd: {enabled: true, image: {repository: quorate}, auth: {existingSecret: shared}, tls: {peer: {protectedOtherwise: true}}}",
 		"templates/secret.yaml": "apiVersion: v1\nkind: Secret\nmetadata: {name: shared}",
 	} {
 		write(t, filepath.Join(parent, name), []byte(content))

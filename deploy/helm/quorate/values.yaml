@@ -38,7 +38,7 @@ clusterDomain: cluster.local
 
 auth:
   # The secret with the password of the user root. If it is set, the members turn authentication on
-  # before they serve clients.
+  # before they serve clients. It needs tls.peer.
   existingSecret: ""
   existingSecretPasswordKey: password
   token:
@@ -72,6 +72,10 @@ tls:
     caFilename: ca.crt
     # Use self-signed certificates instead of a secret. They encrypt, but do not authenticate.
     selfSigned: false
+    # Whoever reaches the peer port controls the cluster, so a password or client certificates need
+    # peer certificates too. Set this instead if only the members can reach that port, for example
+    # because of a NetworkPolicy.
+    protectedOtherwise: false
   certManager:
     # With an issuer, such as {name: my-ca, kind: Issuer}, cert-manager creates the default secrets.
     issuerRef: {}
@@ -95,7 +99,7 @@ persistence:
 backup:
   # A URL such as s3://BUCKET/PREFIX?region=eu-central-1. Setting it turns the backup on.
   to: ""
-  # Durations with a unit. The defaults are 1s, 24h and 7d; a retention of 0 keeps everything.
+  # Durations in ms, s, m, h or d. The defaults are 1s, 24h and 7d; a retention of 0 keeps everything.
   interval: ""
   baseInterval: ""
   retention: ""
@@ -134,6 +138,9 @@ service:
   loadBalancerSourceRanges: []
   loadBalancerIP: ""
   loadBalancerClass: ""
+  # An address outside the Kubernetes cluster needs a password or client certificates. Set this
+  # instead if only trusted clients can reach that address.
+  protectedOtherwise: false
 
 # Further flags, such as --auto-compaction-retention=1h, and variables of the members.
 extraArgs: []

@@ -27,6 +27,14 @@
 {{- if and (or $hasFlags (and $hasAccess (not (.Values.restore | default dict).id))) (not $backup.to) }}
   {{- fail "backup has settings, but no location; set backup.to" }}
 {{- end }}
+{{- range $name, $mayBeZero := dict "interval" false "baseInterval" false "retention" true "verifyInterval" true }}
+  {{- with get $backup $name | toString }}
+    {{- $isZero := and $mayBeZero (regexMatch "^0(d|h|m|s|ms)?$" .) }}
+    {{- if not (or $isZero (regexMatch "^[1-9][0-9]{0,3}d$" .) (ge (include "quorate.milliseconds" . | int) 10)) }}
+      {{- fail (printf "backup.%s cannot be %s; write at least 10ms in the units ms, s, m or h, or whole days such as 14d" $name .) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- if and $backup.serviceAccountAnnotations .Values.serviceAccountName }}
   {{- fail "the members can have only one service account; remove backup.serviceAccountAnnotations, and annotate the account in serviceAccountName" }}
 {{- end }}

@@ -14,6 +14,10 @@
 {{- if and $tls.peer.enabled (not $tls.peer.selfSigned) .Values.auth.existingSecret (not $tls.client.enabled) }}
   {{- fail "with peer certificates, a joining member sends the root password only over TLS; set tls.client.enabled, and in a takeover first move the old release and its clients to TLS" }}
 {{- end }}
+{{- $token := .Values.auth.token | default dict }}
+{{- if and (eq (get $token "type") "jwt") (lt (include "quorate.milliseconds" ($token.ttl | default "10m") | int) 1000) }}
+  {{- fail "auth.token.ttl must be at least 1s, in the units s, m or h" }}
+{{- end }}
 {{- if and (not .Values.persistence.enabled) (eq (int .Values.replicaCount) 2) }}
   {{- fail "two members without volumes lose their quorum for good when a pod is replaced; set persistence.enabled or replicaCount=3" }}
 {{- end }}
@@ -40,6 +44,37 @@
     {{- fail (printf "a member exits if it has both the variable %s and the same flag; remove that setting from extraEnvVars or extraArgs" .name) }}
   {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* Refuses an open port beside a closed one, and an open port outside the Kubernetes cluster. */}}
+{{- define "quorate.checkPorts" -}}
+{{- $settings := include "quorate.newSettings" . | fromJson }}
+{{- $hasCA := dict
+  "client" (and .Values.tls.client.enabled (hasKey $settings "ETCD_TRUSTED_CA_FILE"))
+  "peer" (and .Values.tls.peer.enabled (not .Values.tls.peer.selfSigned))
+}}
+{{- range $name, $value := $settings }}
+  {{- $port := hasPrefix "ETCD_PEER_" $name | ternary "peer" "client" }}
+  {{- $isDemand := regexMatch "^ETCD_(CLIENT|PEER)_(CERT_ALLOWED_|CRL_FILE)" $name | and $value }}
+  {{- if and $isDemand (not (get $hasCA $port)) }}
+    {{- fail (printf "a member exits at %s or its flag, because the %s port checks no certificates; remove it, or turn those checks on in tls.%s" $name $port $port) }}
+  {{- end }}
+{{- end }}
+{{- $checksClients := or $hasCA.client (hasKey $settings "ETCD_AUTH_INIT_PASSWORD_FILE") }}
+{{- if and $checksClients (not $hasCA.peer) (not .Values.tls.peer.protectedOtherwise) }}
+  {{- fail "clients must authenticate, but every pod could control the cluster through port 2380; in a new release, set tls.peer.enabled with a certificate that is not self-signed; otherwise admit only the members to that port (see \"Network policies\" in docs/reference/chart.md), and set tls.peer.protectedOtherwise=true" }}
+{{- end }}
+{{- with .Values.service }}
+  {{- if and (or (ne .type "ClusterIP") .externalIPs) (not $checksClients) (not .protectedOtherwise) }}
+    {{- fail "the service would let everybody who reaches it from outside the Kubernetes cluster read and write all keys; set auth.existingSecret or require client certificates, or restrict who reaches it and set service.protectedOtherwise=true" }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The milliseconds in a duration of Go, or 0 if it is invalid. */}}
+{{- define "quorate.milliseconds" -}}
+{{- $start := now }}
+{{- ((dateModify . $start).Sub $start).Milliseconds }}
 {{- end }}
 
 {{/* The variables and flags in the spec of a member's pod, as JSON. A flag has the name of its variable. */}}
@@ -240,6 +275,9 @@ name and the message. A skip names one revision, so --reuse-values does not carr
       {{- $changes = append $changes (printf "drop %s (extraEnvVars)" $name) }}
     {{- end }}
   {{- end }}
+  {{- if and $isTakeover (not (hasKey $new "ETCD_BACKUP_TO")) (lookup "batch/v1" "CronJob" .Release.Namespace (print (include "quorate.fullname" .) "-snapshotter")) }}
+    {{- $changes = append $changes "stop the scheduled snapshots without a continuous backup (backup.to)" }}
+  {{- end }}
   {{- $remedy := "skip this check if you intend that, for example to undo an upgrade that cannot finish; otherwise pass --reuse-values, and repeat the values of any upgrade that failed" }}
   {{- if $isTakeover }}
     {{- $remedy = "make these values match the old release" }}
@@ -305,6 +343,8 @@ name and the message. A skip names one revision, so --reuse-values does not carr
   {{- $fullname := include "quorate.fullname" . }}
   {{- $policy := lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace $fullname }}
   {{- include "quorate.requireKept" (list . "secrets" $policy "it restricts access to the members") }}
+  {{- $snapshots := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (print $fullname "-snapshotter") }}
+  {{- include "quorate.requireKept" (list . "secrets" $snapshots "it holds the earlier snapshots") }}
 {{- end }}
 {{- end }}
 

@@ -64,6 +64,14 @@ spec:
         - name: ETCDCTL_ENDPOINTS
           value: {{ join "," .endpoints | quote }}
         {{- include "quorate.clientEnv" $root | nindent 8 }}
+        {{- if eq .name "shrink" }}
+        - name: STOP_IF_RESTORED
+          valueFrom:
+            configMapKeyRef:
+              name: {{ include "quorate.fullname" $root }}-restore
+              key: {{ include "quorate.dataDirectory" $root | base }}
+              optional: true
+        {{- end }}
       resources: {{- toYaml $values.jobs.resources | nindent 8 }}
       volumeMounts: {{- include "quorate.clientMounts" $root | nindent 8 }}
   volumes: {{- include "quorate.clientVolumes" $root | nindent 4 }}

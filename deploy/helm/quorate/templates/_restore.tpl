@@ -28,10 +28,21 @@
 {{- if and $restore.at $restore.revision }}
   {{- fail "restore.at and restore.revision both name a moment; clear one" }}
 {{- end }}
+{{- if and $restore.at (lt (toDate "2006-01-02T15:04:05Z07:00" $restore.at | unixEpoch | int) 0) }}
+  {{- fail (printf "restore.at cannot be %s; write a time such as 2026-12-18T14:03:00Z" $restore.at) }}
+{{- end }}
 {{- $installed := include "quorate.installedSettings" . | fromJson }}
 {{- $old := get $installed "ETCD_DATA_DIR" }}
 {{- $new := get (include "quorate.newSettings" . | fromJson) "ETCD_DATA_DIR" }}
 {{- $fullname := include "quorate.fullname" . }}
+{{- if not $old }}
+  {{- /* The claims and the record of the last restore outlive the StatefulSet and the release. */}}
+  {{- range until (int .Values.replicaCount) }}
+    {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $fullname .) }}
+      {{- $old = lookup "v1" "ConfigMap" $.Release.Namespace (print $fullname "-restore") | dig "data" "directory" "" }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- if and $old (or $restore.id (hasPrefix "/data/restored-" $old)) }}
   {{- if eq $old $new }}
     {{- if and $restore.from (not (hasKey $installed "ETCD_RESTORE_FROM")) }}

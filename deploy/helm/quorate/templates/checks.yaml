@@ -1,5 +1,6 @@
 {{- /* This file renders no object. Its checks stop Helm before any hook runs or any object changes. */}}
 {{- include "quorate.checkValues" . }}
+{{- include "quorate.checkPorts" . }}
 {{- include "quorate.checkName" . }}
 {{- include "quorate.checkPreStop" . }}
 {{- include "quorate.checkImmutable" . }}

@@ -15,6 +15,11 @@ An upgrade that is known not to shrink runs no pod, so that it can repair a clus
 {{- range untilStep $readReplicas $max 1 }}
 {{- $args = append $args (include "quorate.replicaHost" (list $ .)) }}
 {{- end }}
+{{- /*
+A rollback runs no checks, so this job must stop it if a restore has replaced the target's data. The
+variable then expands to an unknown flag. Otherwise it is unset, and remains a name that no member has.
+*/}}
+{{- $args = append $args "$(STOP_IF_RESTORED)" }}
 {{- $installed := include "quorate.currentReplicas" . | int }}
 {{- if not $installed }}
 {{- /* The size is unknown if pods have outlived their StatefulSet, or if Helm cannot ask the cluster: then even a list is nil. */}}

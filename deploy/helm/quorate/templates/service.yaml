@@ -9,7 +9,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
-  {{- range $field, $value := omit .Values.service "type" "port" "annotations" }}
+  {{- range $field, $value := omit .Values.service "type" "port" "annotations" "protectedOtherwise" }}
   {{- if $value }}
   {{ $field }}: {{ toJson $value }}
   {{- end }}

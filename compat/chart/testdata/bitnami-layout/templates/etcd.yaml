@@ -116,3 +116,26 @@ spec:
   podSelector:
     matchLabels: {{ toJson $labels }}
 {{- end }}
+{{- if .Values.snapshots }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}-snapshotter
+spec:
+  schedule: "@hourly"
+  jobTemplate:
+    spec:
+      template:
+        spec:
+          restartPolicy: OnFailure
+          containers: [{name: snapshotter, image: etcd}]
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}-snapshotter
+spec:
+  accessModes: [ReadWriteMany]
+  resources: {requests: {storage: 2Gi}}
+{{- end }}
