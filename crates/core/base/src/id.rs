@@ -62,6 +62,16 @@ number! {
     /// The ID of a watcher within its watch stream, chosen by the client or by the server.
     WatchId(i64), "{}"
 }
+number! {
+    /// Names a database file of a running member: the number of snapshots that the process had
+    /// installed when the file became its database.
+    Generation(u32), "{}"
+}
+
+impl Generation {
+    /// Stands for whichever file is the member's database when the value is compared.
+    pub const NEWEST: Self = Self(u32::MAX);
+}
 
 impl MemberId {
     /// The ID that means "no member", for example when the leader is unknown or no vote was cast.

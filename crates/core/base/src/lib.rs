@@ -26,7 +26,9 @@ pub mod url;
 
 pub use clock::{Clock, Moment};
 pub use hash_kv::{Comparison, HashKv};
-pub use id::{ClusterId, LeaseId, LogIndex, MemberId, RequestId, Revision, Term, WatchId};
+pub use id::{
+    ClusterId, Generation, LeaseId, LogIndex, MemberId, RequestId, Revision, Term, WatchId,
+};
 pub use policy::{Priority, Retention};
 pub use request_id::RequestIds;
 pub use rng::Rng;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{LeaseId, LogIndex, MemberId, Moment, RequestId};
+use base::{Generation, LeaseId, LogIndex, MemberId, Moment, RequestId};
 use bytes::Bytes;
 use proto::raftpb::{ConfChange, Entry, Message, MessageType, Snapshot};
 
@@ -56,8 +56,8 @@ pub struct Ticket(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "search", derive(Hash))]
 pub enum Finder {
-    /// A reader. It may have read a database that has since been replaced.
-    Reader,
+    /// A reader of this file, which may have been replaced since.
+    Reader(Generation),
     /// The apply worker. It holds back its receipts until another database is installed.
     Apply,
     /// The commit worker. The report takes the place of the receipt for its commit.

@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutant;
-use base::{LogIndex, MemberId, Moment, RequestIds, Term};
+use base::{Generation, LogIndex, MemberId, Moment, RequestIds, Term};
 use proto::membershippb::Attributes;
 use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
@@ -157,8 +157,8 @@ pub struct Node {
     leases: Leases,
     leadership: Leadership,
     repair: Option<Repair>,
-    /// When the last repair finished.
-    repaired_at: Option<Moment>,
+    /// The file that is this member's database.
+    generation: Generation,
     /// Repair events to be logged, until the caller takes them.
     repair_steps: VecDeque<RepairStep>,
     leader: MemberId,
@@ -238,7 +238,7 @@ impl Node {
             leases: Leases::default(),
             leadership: Leadership::new(&config),
             repair: None,
-            repaired_at: None,
+            generation: Generation(0),
             repair_steps: VecDeque::new(),
             leader: MemberId::NONE,
             suspected_leader: None,

@@ -1,6 +1,6 @@
 //! The errors of the store, grouped by who has to handle them.
 
-use base::{LogIndex, Revision};
+use base::{Generation, LogIndex, Revision};
 use bytes::Bytes;
 use storage::bolt;
 use thiserror::Error;
@@ -180,6 +180,11 @@ impl Damage {
     /// Whether the stored data is damaged, as opposed to an I/O error.
     pub const fn is_in_data(&self) -> bool {
         !matches!(self, Self::Database(error) if !error.is_corrupt())
+    }
+
+    /// The damaged file. Pages have checksums, so damage in a file never shows as a wrong row.
+    pub const fn generation(&self) -> Generation {
+        if let Self::Database(error) = self { error.generation() } else { Generation::NEWEST }
     }
 
     /// Adds the file name and the byte offset of the damaged row, if the row can be found.

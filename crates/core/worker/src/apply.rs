@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutant;
-use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Term};
+use base::{Clock, Generation, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Term};
 use node::confirmation::Confirmation;
 use node::{ApplyEffect, ApplyReceipt, Finder, Input, Pending};
 use proto::raftpb::{ConfState, Entry, Snapshot};
@@ -99,6 +99,7 @@ pub struct ApplyWorker {
     store: Store,
     exchange: Arc<Exchange>,
     files: DataFiles,
+    generation: Generation,
     clock: Arc<dyn Clock>,
     alarm: SpaceAlarm,
     pause: Option<Duration>,
@@ -139,6 +140,7 @@ impl ApplyWorker {
             sweep_bounds: SweepBounds::default(),
             conf_changed: Vec::new(),
             physical: Vec::new(),
+            generation: Generation(0),
             halted: None,
             before_last_batch: Revision::default(),
         }
@@ -413,7 +415,8 @@ impl ApplyWorker {
     /// is dropped and the commit worker has taken the new database from the exchange.
     fn install(&mut self, snapshot: &Snapshot, now: Moment) -> Result<ApplyReceipt, Fatal> {
         let index = raft::snapshot_position(snapshot).index;
-        let database = put_in_place(&self.files, index, &mut self.store, now)?;
+        self.generation.0 += 1;
+        let database = put_in_place(&self.files, index, self.generation, &mut self.store, now)?;
         old_members::correct_installed(&mut self.store, snapshot);
         self.exchange.put_installed(database);
         // Waiting physical compactions now depend on the row removal in the new state.

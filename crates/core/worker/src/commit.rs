@@ -139,7 +139,8 @@ impl CommitWorker {
         match self.database.scrub() {
             Ok(read) => Ok((scrub_pause(read, self.database.view().size_bytes()), None)),
             Err(error) => {
-                let found = Fatal::from(error).into_input(Finder::Reader)?;
+                let by = Finder::Reader(error.generation());
+                let found = Fatal::from(error).into_input(by)?;
                 Ok((limits::SCRUB_PAUSE_MAX, Some(found)))
             }
         }

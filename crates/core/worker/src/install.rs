@@ -19,7 +19,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::{LogIndex, Moment};
+use base::{Generation, LogIndex, Moment};
 use storage::bolt::{self, Database, Seal};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Open};
@@ -120,6 +120,7 @@ pub fn verify_received(
 pub(crate) fn put_in_place(
     files: &DataFiles,
     index: LogIndex,
+    generation: Generation,
     store: &mut Store,
     now: Moment,
 ) -> Result<Database, ReceivedError> {
@@ -136,6 +137,7 @@ pub(crate) fn put_in_place(
     forgotten.map_err(|source| failed(sums.clone(), "remove", source))?;
     let mut database = Database::open_unvalidated(&files.disk, &path, sums, files.database)?;
     database.set_seal(Some(Seal::RECEIVED));
+    database.set_generation(generation);
     let found = Store::consistent_index(&database.view())?;
     if found != index {
         return Err(ReceivedError::Index { found, expected: index });

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::Clock;
+use base::{Clock, Generation};
 use config::Config;
 use discovery::auto_join::Admin;
 use discovery::old_peers;
@@ -374,7 +374,7 @@ struct Running {
     /// What a stop uses to wait for the clients.
     client_connections: stop::Connections,
     /// Reports of database corruption that requests have found.
-    damages: mpsc::Receiver<String>,
+    damages: mpsc::Receiver<(Generation, String)>,
     peer_addresses: Vec<String>,
     peer_executors: Arc<Executors>,
 }
@@ -423,7 +423,7 @@ impl Running {
                 }
                 line = member.fatal() => break Ended::Fatal(line),
                 Some(line) = self.failures.recv() => break Ended::Fatal(line),
-                Some(damage) = self.damages.recv() => member.report_damage(&damage),
+                Some((file, damage)) = self.damages.recv() => member.report_damage(file, &damage),
                 () = member.removed() => break Ended::Removed,
                 _ = &mut control.stop => break Ended::Stopped,
             }

@@ -3,6 +3,7 @@
 //! A read cannot continue in an inconsistent database, so the client has to ask another member. The
 //! handler reports the damage here, and the member then repairs itself or exits.
 
+use base::Generation;
 use grpc::Status;
 use node::requests::{Code, Rejected};
 use storage::bolt;
@@ -11,11 +12,11 @@ use tokio::sync::mpsc;
 
 /// Converts read errors to statuses for clients, and reports any damage to the member.
 #[derive(Clone)]
-pub(crate) struct DamageReporter(mpsc::Sender<String>);
+pub(crate) struct DamageReporter(mpsc::Sender<(Generation, String)>);
 
 impl DamageReporter {
     /// Creates a reporter and the receiver for its reports.
-    pub(crate) fn new() -> (Self, mpsc::Receiver<String>) {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<(Generation, String)>) {
         let (reports, reported) = mpsc::channel(1);
         (Self(reports), reported)
     }
@@ -31,7 +32,7 @@ impl DamageReporter {
             TxnError::Refused(error) => error.into(),
             TxnError::Read(error) => {
                 if let ReadError::Damaged(damage) = &error {
-                    self.report(damage.to_string());
+                    self.report(damage.generation(), damage.to_string());
                 }
                 error.into()
             }
@@ -43,12 +44,12 @@ impl DamageReporter {
         if !error.is_corrupt() {
             return Status::new(Code::Unknown, error.to_string());
         }
-        self.report(error.to_string());
+        self.report(error.generation(), error.to_string());
         Status::new(Code::Unavailable, error.to_string())
     }
 
-    fn report(&self, what: String) {
+    fn report(&self, file: Generation, what: String) {
         // If a report is already queued, another report adds nothing.
-        drop(self.0.try_send(what));
+        drop(self.0.try_send((file, what)));
     }
 }

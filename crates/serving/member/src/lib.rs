@@ -37,7 +37,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::{
-    Clock, ClusterId, LeaseId, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision,
+    Clock, ClusterId, Generation, LeaseId, LogIndex, MemberId, Moment, RequestId, RequestIds,
+    Revision,
 };
 use bytes::Bytes;
 use node::confirmation::Confirmation;
@@ -174,9 +175,9 @@ struct Links {
 impl Links {
     /// Reports database corruption that a reader has found. The node then requests another member's
     /// database, or fails with this error.
-    fn damaged(&self, damage: impl fmt::Display) {
+    fn damaged(&self, file: Generation, damage: impl fmt::Display) {
         let what = format!("database: {damage}");
-        self.inbox.push(Input::Damaged { by: Finder::Reader, what });
+        self.inbox.push(Input::Damaged { by: Finder::Reader(file), what });
     }
 
     fn new(opened: &bootstrap::Opened) -> Self {
@@ -423,8 +424,8 @@ impl Member {
     }
 
     /// Reports database corruption that a request has found. The member repairs itself or fails.
-    pub fn report_damage(&self, damage: &str) {
-        self.0.links.damaged(damage);
+    pub fn report_damage(&self, file: Generation, damage: &str) {
+        self.0.links.damaged(file, damage);
     }
 
     /// Notifies the node that enough members are connected for an election.

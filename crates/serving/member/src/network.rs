@@ -350,7 +350,7 @@ impl peer::SnapshotReader for Pages {
     fn read_at(&mut self, offset: u64, max: usize) -> io::Result<Bytes> {
         self.image.read_at(offset, max).map_err(|error| {
             if error.is_corrupt() {
-                self.links.damaged(&error);
+                self.links.damaged(error.generation(), &error);
             }
             io::Error::other(error)
         })

@@ -109,7 +109,7 @@ pub(super) fn open_to_write(call: &Call, dir: &DataDir) -> Result<Database, bolt
     // Opening an empty file would initialize a new database in it.
     if std::fs::metadata(path).is_ok_and(|found| found.len() == 0) {
         let what = "the file is empty".to_owned();
-        return Err(bolt::Error::Corrupt { file: path.into(), offset: 0, what });
+        return Err(bolt::Error::corrupt(path, 0, what));
     }
     let (disk, options) = (Arc::new(Real) as Arc<dyn Disk>, bolt::Options::default());
     with_lock(call, || match dir.sums().exists() {

@@ -119,6 +119,7 @@ impl Node {
                 self.snapshots.compacted_at = index;
                 // Perform the release that was deferred during the installation.
                 self.effects.log.extend(self.snapshots.release_at.take().map(LogEffect::Release));
+                self.generation.0 += 1;
                 self.repaired(index);
             }
             ApplyReceipt::Changed { pending } => self.commits.set_pending(pending, self.now),

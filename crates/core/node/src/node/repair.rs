@@ -46,10 +46,6 @@ const ASK_INTERVAL: Duration = Duration::from_secs(3);
 /// it takes to ask all other members, or for one of them to restart.
 const SEARCH_MAX: Duration = Duration::from_secs(60);
 
-/// How long after a repair damage reports from readers are ignored, because readers may still be
-/// using the old database.
-const STALE_READER_INTERVAL: Duration = Duration::from_secs(30);
-
 impl Node {
     /// Takes the next event of a repair.
     pub fn take_repair_step(&mut self) -> Option<RepairStep> {
@@ -61,13 +57,14 @@ impl Node {
         self.repair.is_some()
     }
 
-    /// Handles a report of damage, and starts a repair unless one is in progress.
+    /// Handles a report of damage, and starts a repair unless one is in progress or the damaged
+    /// file has been replaced.
     pub(super) fn damaged(&mut self, by: Finder, what: String) {
         if by == Finder::Commit {
             self.commits.failed();
         }
-        let is_settling = self.repaired_at.is_some_and(|at| self.now < at + STALE_READER_INTERVAL);
-        if self.is_damaged() || (by == Finder::Reader && is_settling) {
+        let is_replaced = matches!(by, Finder::Reader(file) if file < self.generation);
+        if self.is_damaged() || is_replaced {
             return;
         }
         if !self.is_alone() {
@@ -212,7 +209,6 @@ impl Node {
     /// Finishes the repair, if there is one, after a database was installed.
     pub(super) fn repaired(&mut self, index: LogIndex) {
         if self.repair.take().is_some() {
-            self.repaired_at = Some(self.now);
             self.repair_steps.push_back(RepairStep::Done(index));
         }
     }

@@ -36,7 +36,8 @@ impl Hash for Node {
             leases,
             leadership,
             repair,
-            repaired_at,
+            // The reports of a search always name the newest file.
+            generation: _,
             repair_steps: _,
             leader,
             suspected_leader: _,
@@ -49,7 +50,7 @@ impl Hash for Node {
         } = self;
         (raft, reads, rounds, commits, own_proposals, now, next_tick, next_purge).hash(hasher);
         (log, applying, snapshots, changed_at, unapplied, proposed_bytes, pause).hash(hasher);
-        (proposals, leases, leadership, repair, repaired_at, leader, leader_term).hash(hasher);
+        (proposals, leases, leadership, repair, leader, leader_term).hash(hasher);
         (removed, shutdown).hash(hasher);
     }
 }

@@ -293,6 +293,11 @@ impl Database {
         self.pager.sums.as_ref().map_or(0, |sums| sums.get(self.view.meta().root, 1)[0])
     }
 
+    /// Sets the generation that reports of damage in this file name.
+    pub fn set_generation(&mut self, generation: base::Generation) {
+        *self.pager.generation.lock() = generation;
+    }
+
     /// The damage found in one of the two meta pages at open, in which case the other page was
     /// used. This is expected after a power loss during a commit.
     pub const fn damaged_meta(&self) -> Option<&Error> {

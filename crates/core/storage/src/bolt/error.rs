@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use base::Generation;
+
 /// An error from opening, reading or writing the database.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -23,6 +25,8 @@ pub enum Error {
     Corrupt {
         /// The database file.
         file: PathBuf,
+        /// Tells the file from others that have had the same path.
+        generation: Generation,
         /// The byte offset of the damage.
         offset: u64,
         /// A description of the damage.
@@ -70,7 +74,7 @@ impl Error {
     /// action if the other meta page is valid.
     pub fn finding(&self) -> String {
         match self {
-            Self::Corrupt { file, offset, what } => {
+            Self::Corrupt { file, offset, what, .. } => {
                 format!("{}: damaged at byte {offset}: {what}", file.display())
             }
             other => other.to_string(),
@@ -90,6 +94,16 @@ impl Error {
             | Self::KeyLength(_)
             | Self::ValueLength(_) => crate::REMEDY,
         }
+    }
+
+    /// The file whose content is damaged. Any other error counts for the newest file.
+    pub const fn generation(&self) -> Generation {
+        if let Self::Corrupt { generation, .. } = self { *generation } else { Generation::NEWEST }
+    }
+
+    /// An error for damage that was found before the file was opened as a database.
+    pub fn corrupt(file: impl Into<PathBuf>, offset: u64, what: impl Into<String>) -> Self {
+        Self::Corrupt { file: file.into(), generation: Generation(0), offset, what: what.into() }
     }
 
     /// Whether the error reports damaged file content.

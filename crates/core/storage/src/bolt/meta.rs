@@ -242,7 +242,7 @@ fn read_at(
 }
 
 fn corrupt(path: &Path, offset: u64, what: impl Into<String>) -> Error {
-    Error::Corrupt { file: path.into(), offset, what: what.into() }
+    Error::corrupt(path, offset, what)
 }
 
 #[cfg(test)]

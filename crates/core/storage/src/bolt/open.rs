@@ -30,7 +30,7 @@ pub(super) fn choose(file: &dyn File, path: &Path, len: u64) -> Result<meta::Cho
 pub(super) fn check_length(meta: &Meta, path: &Path, len: u64) -> Result<(), Error> {
     if meta.high_water.saturating_mul(u64::from(meta.page_size)) > len {
         let what = format!("the file ends before page {}", meta.high_water - 1);
-        return Err(Error::Corrupt { file: path.into(), offset: len, what });
+        return Err(Error::corrupt(path, len, what));
     }
     Ok(())
 }

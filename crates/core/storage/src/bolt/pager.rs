@@ -33,6 +33,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use base::Generation;
 use bytes::Bytes;
 use nix::errno::Errno;
 use parking_lot::Mutex;
@@ -53,6 +54,8 @@ const LOST: [Errno; 4] = [Errno::EIO, Errno::EBADMSG, Errno::EILSEQ, Errno::ENOD
 pub(super) struct Pager {
     pub(super) file: Arc<dyn File>,
     pub(super) path: PathBuf,
+    /// See [`super::Database::set_generation`].
+    pub(super) generation: Mutex<Generation>,
     pub(super) page_size: usize,
     pub(super) cache: Cache,
     /// The page checksums, if they are enabled.
@@ -111,6 +114,7 @@ impl Pager {
         Self {
             file,
             path,
+            generation: Mutex::default(),
             page_size,
             cache,
             sums: None,
@@ -357,6 +361,7 @@ impl Pager {
     pub(super) fn corrupt(&self, offset: u64, fault: Fault) -> Error {
         Error::Corrupt {
             file: self.path.clone(),
+            generation: *self.generation.lock(),
             offset: offset + fault.at as u64,
             what: fault.what,
         }

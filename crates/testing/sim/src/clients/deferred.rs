@@ -92,10 +92,9 @@ impl World {
                 Ok(())
             }
             // Pinned rows are still read from the corrupt file that a snapshot has replaced.
-            Err(error @ ReadError::Damaged(_))
-                if is_pinned && self.was_repaired_since(id, began) =>
-            {
-                self.input(id, Input::Damaged { by: Finder::Reader, what: error.to_string() })
+            Err(ReadError::Damaged(damage)) if is_pinned && self.was_repaired_since(id, began) => {
+                let by = Finder::Reader(damage.generation());
+                self.input(id, Input::Damaged { by, what: damage.to_string() })
             }
             Err(error) => self.unreadable(id, error.to_string()),
         }

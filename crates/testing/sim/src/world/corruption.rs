@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use base::{MemberId, Moment, Rng};
+use base::{Generation, MemberId, Moment, Rng};
 use node::{Finder, Input};
 use storage::datadir::DataDir;
 use storage::disk::SimDisk;
@@ -169,7 +169,7 @@ impl World {
         if self.slots.get(&id).is_none_or(|slot| slot.corruption.is_none()) {
             return Err(Failure::Crash(format!("member {id}: {what}")));
         }
-        self.input(id, Input::Damaged { by: Finder::Reader, what })
+        self.input(id, Input::Damaged { by: Finder::Reader(Generation::NEWEST), what })
     }
 }
 

@@ -639,7 +639,9 @@ impl Runner {
                         self.commit.pop_front().ok_or("the commit queue is empty")?;
                         Finder::Commit
                     }
-                    _ => Finder::Reader,
+                    _ => {
+                        Finder::Reader(base::Generation(args.text("file").unwrap_or("0").parse()?))
+                    }
                 };
                 self.node()?.handle(Input::Damaged { by, what: "page 7".into() });
             }

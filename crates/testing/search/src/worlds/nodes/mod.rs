@@ -21,6 +21,7 @@ mod workers;
 
 use std::time::Duration;
 
+use base::Generation;
 use base::mutant::Mutant;
 use node::Finder;
 
@@ -34,6 +35,9 @@ use plan::Action::{
 use plan::Plan;
 use plan::Preparation::{Do, Settle, SettleWithout};
 use workers::Worker;
+
+/// A reader of the member's current database.
+const READER: Finder = Finder::Reader(Generation::NEWEST);
 
 /// The searches of this subject.
 pub(super) const SEARCHES: &[Search] = &[
@@ -235,7 +239,7 @@ fn repairing() -> Plan {
 
 /// Any part of a follower finds damage during a write, and the follower may lose power.
 fn repair_follower(size: Size) -> Plan {
-    let finders = [Finder::Reader, Finder::Apply, Finder::Commit];
+    let finders = [READER, Finder::Apply, Finder::Commit];
     let slow = [(3, Worker::Apply), (3, Worker::Log), (3, Worker::Commit)];
     Plan {
         budgets: vec![
@@ -253,7 +257,7 @@ fn repair_follower(size: Size) -> Plan {
 fn repair_lagging(size: Size) -> Plan {
     let actions = [Restart(3), Put(1)];
     Plan {
-        prepare: vec![Do(AddLearner(1)), SettleWithout(3), Do(Damage(3, Finder::Reader))],
+        prepare: vec![Do(AddLearner(1)), SettleWithout(3), Do(Damage(3, READER))],
         budgets: vec![(1, vec![Wait]), (1, actions[..times(size, 1, 2).into()].into())],
         slow: vec![(3, Worker::Log)],
         ..repairing()
@@ -263,7 +267,7 @@ fn repair_lagging(size: Size) -> Plan {
 /// A damaged follower lags so far that the leader sends a snapshot, which races with the lent ones.
 fn repair_snapshot(size: Size) -> Plan {
     Plan {
-        prepare: vec![Do(Put(1)), SettleWithout(3), Do(Damage(3, Finder::Reader))],
+        prepare: vec![Do(Put(1)), SettleWithout(3), Do(Damage(3, READER))],
         budgets: vec![
             (1, vec![Wait]),
             (1, vec![Restart(3)]),
@@ -292,10 +296,10 @@ fn lost_snapshots(size: Size) -> Plan {
 fn repair_leader(size: Size) -> Plan {
     Plan {
         budgets: vec![
-            (1, vec![Damage(1, Finder::Reader), Damage(1, Finder::Apply)]),
+            (1, vec![Damage(1, READER), Damage(1, Finder::Apply)]),
             (1, vec![Put(1)]),
             (1, vec![Restart(1), Elect(2, 3)]),
-            (times(size, 0, 1), vec![Damage(2, Finder::Reader)]),
+            (times(size, 0, 1), vec![Damage(2, READER)]),
         ],
         slow: vec![(1, Worker::Apply)],
         loses_transfers: true,
@@ -309,9 +313,9 @@ fn repair_transfer(size: Size) -> Plan {
     let mut faults = vec![Restart(1), Elect(2, 3)];
     if matches!(size, Size::Full) {
         // The successor then begins a second transfer.
-        faults.push(Damage(2, Finder::Reader));
+        faults.push(Damage(2, READER));
     }
-    let damages = vec![Damage(1, Finder::Reader), Damage(1, Finder::Apply)];
+    let damages = vec![Damage(1, READER), Damage(1, Finder::Apply)];
     let budgets = vec![(1, damages), (1, vec![Put(1)]), (1, faults)];
     Plan { budgets, loses_transfers: false, ..repair_leader(size) }
 }

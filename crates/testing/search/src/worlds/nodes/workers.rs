@@ -158,7 +158,7 @@ impl Workers {
     /// Damages the database, in a place that only `finder` reads.
     pub(super) fn damage(&mut self, finder: Finder, turn: &mut Turn<'_>) {
         self.files.damage = Some(finder);
-        if finder == Finder::Reader {
+        if matches!(finder, Finder::Reader(_)) {
             turn.inputs.push(Input::Damaged { by: finder, what: String::new() });
         }
     }
