@@ -109,6 +109,10 @@ pub struct Raft {
     pub(crate) heartbeats_past_log_end: u32,
     /// Whether this member has left a term because a follower's log was ahead of its own.
     pub(crate) has_left_reused_term: bool,
+    /// The index of the first entry of the last term that this member has led.
+    pub(crate) term_start: LogIndex,
+    /// Whether a leader has committed other entries than this member.
+    pub(crate) is_contradicted: bool,
     /// The hard and soft state as of the last `Ready`, to detect changes.
     pub(crate) prev_hard_state: HardState,
     pub(crate) prev_soft_state: SoftState,
@@ -164,6 +168,8 @@ impl Raft {
             lost: None,
             heartbeats_past_log_end: 0,
             has_left_reused_term: false,
+            term_start: LogIndex(0),
+            is_contradicted: false,
             prev_hard_state: hard,
             prev_soft_state: SoftState { leader: MemberId::NONE, role },
         };

@@ -232,6 +232,7 @@ impl Raft {
         // The uncommitted entries may include a configuration change, so allow no new change until
         // they are applied.
         self.conf_change_until = self.log.last().index;
+        self.term_start = self.log.last().index.next();
         // Earlier entries are committed only together with an entry of this term. Without this one,
         // they and all reads would wait for the next proposal.
         self.append_empty();

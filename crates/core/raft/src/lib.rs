@@ -55,7 +55,8 @@
 //! 2. An entry is handed out to be applied only when it is stable in the member's own log.
 //! 3. The same inputs and the same seed produce the same output.
 //! 4. No message can crash a member: an inconsistent message is rejected. If the leader repeatedly
-//!    refers to entries that this member lacks, the loss is reported as [`Lost`].
+//!    refers to entries that this member lacks, the loss is reported as [`Lost`]. If it has
+//!    committed other entries than this member, [`Raft::contradicted`] says so.
 //!
 //! *Absent.* Clocks, disks, sockets, threads.
 //!
@@ -68,6 +69,7 @@
 mod archive;
 mod confchange;
 mod config;
+mod contradiction;
 mod core;
 mod election;
 mod failover;

@@ -159,15 +159,15 @@ impl Raft {
     /// back to older copies, and then uses this term for the second time. Once the log had grown
     /// past that entry, the two logs would seem to match. In the next term they cannot.
     pub(crate) fn leave_reused_term(&mut self, from: MemberId, acknowledged: LogIndex) {
-        // Once is enough, although the follower gives the same answer in the next term.
+        // Once is enough, although an etcd follower gives the same answer in the next term.
         if std::mem::replace(&mut self.has_left_reused_term, true) {
             return;
         }
         let last = self.log.last().index;
         self.warn(format_args!(
             "has a log that ends at {last}, but {from} has committed {acknowledged}: a quorum may \
-             run on older copies of its directories. If it does, stop {from} and keep its \
-             directory, which has later writes; then replace that member"
+             run on older copies of its directories. If it does, {from} exits: keep its \
+             directory, which has later writes"
         ));
         self.become_follower(self.term, MemberId::NONE);
         // An ordinary election could be won by that follower, whose log is longer.

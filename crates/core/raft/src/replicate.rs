@@ -175,7 +175,9 @@ impl Raft {
         let commit = safe_commit(progress, self.log.committed());
         progress.sent_commit = commit;
         let kind = MessageType::MsgHeartbeat;
-        self.send(Message { commit: Some(commit.0), context, ..message::to(to, kind) });
+        let mut heartbeat = Message { commit: Some(commit.0), context, ..message::to(to, kind) };
+        self.attach_term_start(&mut heartbeat);
+        self.send(heartbeat);
     }
 
     // ---- responses ----

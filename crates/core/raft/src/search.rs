@@ -44,6 +44,9 @@ impl Hash for Raft {
             lost,
             heartbeats_past_log_end,
             has_left_reused_term,
+            // Only a member whose committed entries differ from the leader's reacts to it.
+            term_start: _,
+            is_contradicted,
             prev_hard_state,
             prev_soft_state,
         } = self;
@@ -52,7 +55,7 @@ impl Hash for Raft {
         (election_elapsed, heartbeat_elapsed, election_timeout, leaderless_elapsed).hash(hasher);
         (check_elapsed, is_quorum_in_doubt, campaign_delay, suspicion, archive).hash(hasher);
         (append_due, heartbeat_due, lost, heartbeats_past_log_end).hash(hasher);
-        (has_left_reused_term, prev_hard_state, prev_soft_state).hash(hasher);
+        (has_left_reused_term, is_contradicted, prev_hard_state, prev_soft_state).hash(hasher);
         for messages in [outbox, after_append] {
             messages.len().hash(hasher);
             messages.iter().for_each(|message| message.encode_to_vec().hash(hasher));

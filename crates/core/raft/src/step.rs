@@ -276,6 +276,9 @@ impl Raft {
         kind: MessageType,
         from: MemberId,
     ) -> Result<(), StepError> {
+        if self.role != Role::Leader {
+            self.check_history(&message)?;
+        }
         match self.role {
             // A term never has two leaders, so the message is forged or misrouted.
             Role::Leader => {

@@ -238,6 +238,18 @@ pub enum StartError {
         self.remedy()
     )]
     Learner(MemberId),
+    /// A leader has committed other entries than this member; see [`crate::contradiction`].
+    #[error(
+        "the leader's log contradicts the entries that this member has committed up to \
+         {committed}: a quorum may run on older copies of its directories; {}",
+        self.remedy()
+    )]
+    Contradicted {
+        /// The data directory.
+        dir: DataDir,
+        /// This member's commit index.
+        committed: LogIndex,
+    },
     /// Raft rejects the restored state as inconsistent.
     #[error("{0}")]
     Consensus(#[from] raft::ConfigError),
@@ -500,6 +512,11 @@ pub fn open(
 ) -> Result<Opened, StartError> {
     let is_unconfirmed = role == Role::UnconfirmedMember;
     let role = if is_unconfirmed { Role::Member } else { role };
+    if role == Role::Member
+        && let Some(committed) = crate::contradiction::read(&**disk, dir)?
+    {
+        return Err(StartError::Contradicted { dir: dir.clone(), committed });
+    }
     let at = wal::snapshots(&**disk, dir.wal())?.pop().unwrap_or_default();
     let files = LastSnapshot { disk, dir, at: &at };
     let (mut found, founders) = match Found::inspect(disk, dir, options, LogIndex(at.index())) {

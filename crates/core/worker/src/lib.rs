@@ -23,6 +23,7 @@ mod alarm;
 mod apply;
 pub mod bootstrap;
 mod commit;
+pub mod contradiction;
 mod damaged;
 mod exchange;
 mod inspect;
@@ -88,6 +89,10 @@ pub enum Fatal {
     /// This member's log lacks entries that it has acknowledged.
     #[error("{0}")]
     LogLost(raft::Lost),
+    /// The leader's log contradicts this member's, which is committed up to this index. The
+    /// caller marks the directory with [`contradiction::mark`].
+    #[error("the leader's log contradicts the entries that this member has committed up to {0}")]
+    Contradicted(base::LogIndex),
     /// A snapshot from the leader cannot be installed.
     #[error(transparent)]
     Install(#[from] ReceivedError),

@@ -117,7 +117,8 @@ impl Pump {
     }
 
     /// Handles the inputs and distributes all effects. Fails if this member's log lacks
-    /// acknowledged entries, or if a repair has failed; the process must then exit.
+    /// acknowledged entries or contradicts the leader's, or if a repair has failed; the process
+    /// must then exit.
     pub fn turn(
         &mut self,
         now: Moment,
@@ -194,6 +195,9 @@ impl Pump {
         }
         for line in self.node.take_log_lines() {
             outputs.report(Report::Line(line));
+        }
+        if let Some(committed) = self.node.raft().contradicted() {
+            return Err(Fatal::Contradicted(committed));
         }
         if let Some(lost) = self.node.take_lost() {
             if lost.member == self.member {

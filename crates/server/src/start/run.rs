@@ -187,6 +187,7 @@ impl Prepared {
             // Reject an unusable directory before other members learn of this one.
             worker::bootstrap::check_new(&Real, &directory, &startup::files(config))
                 .and_then(|()| worker::origin::forget(&Real, &directory))
+                .and_then(|()| worker::contradiction::forget(&Real, &directory))
                 .map_err(|error| open_error(&error, config.force_new_cluster))?;
         }
         let guards = Guards::new(config)?;

@@ -155,6 +155,7 @@ impl MemberConfig {
         if self.force_new_cluster {
             worker::stamps::fork(&**disk, dir, &opened, Stamp(self.first_request_id))?;
             let forced = opened.leave_others()?;
+            worker::contradiction::forget(&**disk, dir)?;
             observer.forced(opened.identity, forced);
         } else if let Some(urls) = &self.listed_urls {
             opened.check_restored_for(dir, urls)?;

@@ -37,6 +37,9 @@ const REFUSALS: [&str; 3] = ["user name is empty", "database space exceeded", "c
 /// does not have (decision 026). etcd panics at the first such heartbeat.
 const LOST_LOG: &str = "Was the raft log corrupted, truncated, or lost?";
 
+/// How the error begins when a leader has committed other entries than the member (decision 026).
+const CONTRADICTED: &str = "the leader's log contradicts";
+
 /// How the error begins when a committed entry cannot be decoded or applied. Members trust each
 /// other's proposals, so a peer can put such an entry into the log. etcd panics on it.
 const INVALID_ENTRY: &str = "log entry ";
@@ -141,7 +144,8 @@ fn require_expected(target: Target, error: &ServeError) {
         ServeError::Removed => true,
         ServeError::Fatal(reason) => {
             target == Target::Peer
-                && (reason.contains(LOST_LOG) || reason.starts_with(INVALID_ENTRY))
+                && (reason.contains(LOST_LOG)
+                    || [CONTRADICTED, INVALID_ENTRY].iter().any(|it| reason.starts_with(it)))
         }
         ServeError::NotReady => false,
     };

@@ -420,6 +420,7 @@ impl Runner {
             "committed" => return self.committed(&args),
             "deliver" => return self.deliver(&args),
             "status" => return self.status(),
+            "contradicted" => return Ok(format!("{:?}\n", self.raft()?.contradicted())),
             "tick" => (0..args.first_number(1)?).try_for_each(|_| self.raft().map(Raft::tick))?,
             "campaign" => self.raft()?.campaign(),
             "propose" => {

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use storage::datadir::DataDir;
 use storage::{REMEDY, io_remedy, snap};
 use store::{Damage, Fatal, OpenError, ReadError};
 
@@ -64,6 +65,7 @@ impl StartError {
                 )
                 .into();
             }
+            Self::Contradicted { dir, .. } => return read_later_writes(dir).into(),
             Self::KeysOfSeveral { .. } => {
                 "stop all members, start this member with --force-new-cluster, and add the others \
                  again with new data directories; keep the old ones"
@@ -88,4 +90,17 @@ impl StartError {
             }
         })
     }
+}
+
+fn read_later_writes(dir: &DataDir) -> String {
+    let wal = match *dir == DataDir::new(dir.root()) {
+        true => String::new(),
+        false => format!(" --source-wal-dirs {}", dir.wal().display()),
+    };
+    format!(
+        "keep this directory, which may have the only copy of later writes. To read them, run \
+         `quorate utl rescue {}{wal} --output-dir NEW`, and start a member on NEW at unused \
+         addresses. Then replace this member (docs/tasks/recovery.md)",
+        dir.root().display()
+    )
 }

@@ -38,6 +38,7 @@ use worker::bootstrap::{Opened, StartError};
 use worker::pump::Pump;
 use worker::{
     ApplyJob, ApplyOptions, ApplyWorker, CommitWorker, DataFiles, Exchange, Fatal, LogWorker,
+    contradiction,
 };
 
 use super::heartbeats::Heartbeats;
@@ -95,16 +96,21 @@ struct Context {
     queues: Arc<Queues>,
     clock: Arc<dyn Clock>,
     observer: Arc<dyn Observer>,
+    files: Arc<DataFiles>,
 }
 
 impl Context {
     /// Publishes a fatal error, and makes the pump and the threads exit.
     fn fail(&self, error: &Fatal) {
+        let text = match error {
+            Fatal::Contradicted(at) => contradiction::mark(&*self.files.disk, &self.files.dir, *at),
+            _ => error.to_string(),
+        };
         // Keep only the first error, because later errors are its consequences.
         self.links.fatal.send_if_modified(|line| {
             let is_first = line.is_none();
             if is_first {
-                *line = Some(error.to_string());
+                *line = Some(text);
             }
             is_first
         });
@@ -147,7 +153,13 @@ pub(super) fn spawn(
     links: &Arc<Links>,
 ) -> Result<Running, StartError> {
     let Parts { config, node, opened, files, peers, clock, observer } = parts;
-    let context = Context { links: Arc::clone(links), queues: Arc::default(), clock, observer };
+    let context = Context {
+        links: Arc::clone(links),
+        queues: Arc::default(),
+        clock,
+        observer,
+        files: Arc::new(files.clone()),
+    };
     let clock = &context.clock;
     let exchange = Arc::new(Exchange::default());
     let shared = opened.store.handle();

@@ -170,6 +170,7 @@ fn auxiliary_file(file: &Path) -> Option<&'static str> {
             "the stamps of the cluster's founders"
         }
         "removed" => "the note of a removed member",
+        worker::contradiction::NAME => "the mark of a member that its leader has contradicted",
         "quota-alarm" => "the record of a NOSPACE alarm",
         "tokens" | "tokens.tmp" if parent(file).ends_with("member") => "a table of login tokens",
         "0.tmp" | "1.tmp" => "the space reserved for the next log segment",

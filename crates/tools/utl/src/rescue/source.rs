@@ -132,8 +132,12 @@ impl Source {
         }
         let received = Real.list(&self.dir.snap()).unwrap_or_default();
         let received = received.iter().filter(|name| name.to_string_lossy().ends_with(".snap.db"));
-        for name in received {
-            self.read_database(call, &self.dir.snap().join(name))?;
+        // A leader that has contradicted this member may have sent a database of its own history.
+        let own_upto = worker::contradiction::read(&Real, &self.dir).map_err(fail)?;
+        let last_own = own_upto.map(|index| self.dir.received(index));
+        let paths = received.map(|name| self.dir.snap().join(name)).collect::<Vec<_>>();
+        for path in paths.iter().filter(|it| last_own.as_ref().is_none_or(|last| *it <= last)) {
+            self.read_database(call, path)?;
         }
         Ok(())
     }
