@@ -13,7 +13,7 @@ import (
 )
 
 // TestForcedRestartKeepsWritesUpToStoredCommitIndex checks each event that stores a commit index which came without
-// entries. --force-new-cluster drops all entries after the stored index, in both products.
+// entries. etcd's --force-new-cluster drops all entries after the stored index. Quorate needs no such event.
 func TestForcedRestartKeepsWritesUpToStoredCommitIndex(t *testing.T) {
 	harness.Parallel(t)
 	const value = "the acknowledged value"
@@ -21,6 +21,7 @@ func TestForcedRestartKeepsWritesUpToStoredCommitIndex(t *testing.T) {
 		name, commitInterval string
 		store                func(t *testing.T, m *harness.Member)
 	}{
+		{"none", "1h", func(*testing.T, *harness.Member) {}},
 		{"stop", "1h", func(t *testing.T, m *harness.Member) { harness.MustStop(t, m) }},
 		{"next write", "1h", func(t *testing.T, m *harness.Member) {
 			expect.Succeeds(t)(m.Etcdctl("put", "other", "value", "--command-timeout=30s"))
@@ -38,6 +39,9 @@ func TestForcedRestartKeepsWritesUpToStoredCommitIndex(t *testing.T) {
 			one.store(t, survivor)
 			killAll(c.Running())
 			for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
+				if kind == harness.Real && one.name == "none" {
+					continue
+				}
 				forced := survivor.Clone(kind, filepath.Join(t.TempDir(), "forced"))
 				forced.Flags = slices.Concat(quickElections, []string{"--force-new-cluster"})
 				harness.CopyDir(t, survivor.Dir, forced.Dir)

@@ -20,6 +20,7 @@ var kinds = []kind{
 	{"votes-without-data", atSomeStep(needsVotesWithoutData)},
 	{"old-member-with-same-token", atEnd(listsOldMemberWithSameToken)},
 	{"refilled-by-etcd", atSomeStep(runsDirectoryRefilledByEtcd)},
+	{"force-flag-used-again", atEnd(func(s *site) bool { return s.hasIgnoredForce })},
 }
 
 // mixedHistories is the only kind in which the keys may also be on a member that does not serve.
@@ -112,6 +113,7 @@ func TestKindsFollowFromTheSteps(t *testing.T) {
 		},
 		"old-member-with-same-token": {"stop 123; wipe 12; token 123 second; start 123"},
 		"refilled-by-etcd":           {"stop 3; wipe 3; program 3 etcd; state 3 existing; start 3; stop 3; program 3 tested; start 3"},
+		"force-flag-used-again":      {"stop 123; force 1 on; start 1; wipe 2; add 2 1; state 2 existing; start 2; stop 12; start 1"},
 		"": {
 			"stop 1; restore 1 etcdutl",
 			"stop 1; token 1 second; restore 1 etcdutl; start 1",
@@ -122,6 +124,7 @@ func TestKindsFollowFromTheSteps(t *testing.T) {
 			"stop 123; wipe 1; start 1; start 23",
 			"stop 1; wipe 1; state 1 existing; start 1",
 			"stop 123; force 1 on; start 123",
+			"stop 123; force 1 on; start 1; stop 1; start 1",
 			"stop 123; force 1 on; start 1; wipe 2; add 2 1; state 2 existing; start 2",
 			"stop 3; remove 3 1; wipe 3; add 3 1; program 3 etcd; state 3 existing; start 3; stop 3; program 3 tested; start 3",
 			backup + "stop 123; revert 123; start 123",

@@ -22,6 +22,8 @@ type host struct {
 	id                string
 	isStarted         bool
 	directory, backup *history
+	isForceUsed       bool   // its directory records that the tested program has had --force-new-cluster at the last start
+	backupUsedForce   bool   // the same for its backup
 	ran               string // the cluster in which the machine has run under its present member ID
 	ranTested         bool   // it has done so with the tested program
 	isBehind          bool   // it has lost its latest directory under that ID, and may not have caught up
@@ -34,6 +36,8 @@ type site struct {
 	members   map[string]string   // of each cluster
 	begun     map[string]*history // the latest history of each cluster and origin
 	snapshots int
+	// hasIgnoredForce is set once a member that is not alone has started with a flag that was left over.
+	hasIgnoredForce bool
 }
 
 // follow returns the site at the end of a procedure.
@@ -83,8 +87,9 @@ func (s *site) apply(h *host, next step) {
 	case "stop", "kill":
 		h.isStarted = false
 	case "wipe":
-		h.directory, h.isBehind, h.isRefilled = nil, true, false
+		h.directory, h.isBehind, h.isRefilled, h.isForceUsed = nil, true, false, false
 	case "backup":
+		h.backupUsedForce = h.isForceUsed
 		// If a majority goes back to the copies of this step, it begins another history.
 		if first := s.among(next.machines)[0]; h != first {
 			h.backup = first.backup
@@ -92,16 +97,18 @@ func (s *site) apply(h *host, next step) {
 			h.backup = &history{token: h.directory.token, list: h.directory.list, quorum: len(next.machines)/2 + 1}
 		}
 	case "revert":
+		h.isForceUsed = h.backupUsedForce
 		if h.directory, h.isBehind = h.backup, true; h.backup != nil {
 			h.backup.founders = union(h.backup.founders, h.id)
 		}
 	case "clone":
-		h.directory = &history{token: "clone", list: h.id}
+		source := s.among(next.argument)[0]
+		h.directory, h.isForceUsed = &history{token: "clone", list: h.id}, source.isForceUsed
 	case "save":
 		s.snapshots++
 	case "restore":
 		h.directory, h.isRefilled = s.begin(h, fmt.Sprint("snapshot ", s.snapshots), 1), false
-		h.isBehind = true
+		h.isBehind, h.isForceUsed = true, false
 	case "add", "invite", "remove":
 		if via := s.among(next.argument)[0]; via.directory != nil {
 			cluster := via.directory.cluster()
@@ -129,7 +136,11 @@ func (s *site) start(h *host) {
 		h.ran, h.ranTested, h.isBehind = cluster, false, false
 	}
 	if h.isForced {
+		s.hasIgnoredForce = s.hasIgnoredForce || h.isForceUsed && h.program == "tested" && s.members[h.ran] != h.id
 		s.members[h.ran] = h.id
+	}
+	if h.program == "tested" {
+		h.isForceUsed = h.isForced
 	}
 	h.isRefilled = h.isRefilled || wasEmpty && h.ranTested && h.program == "etcd"
 	h.ranTested = h.ranTested || h.program == "tested"

@@ -226,8 +226,8 @@ func (r *run) stall(m, trigger *machine) error {
 	return errors.Join(err, syscall.Kill(pid, syscall.SIGCONT))
 }
 
-// write puts a new key. A forced start drops the entries that its member does not know to be committed, as the guarantees
-// assume. So a second write follows, with which the members store that the first one is committed.
+// write puts a new key. A forced start of etcd drops the entries that its member does not know to be committed.
+// So a second write follows, with which the members store that the first one is committed.
 func (r *run) write(m *machine) error {
 	r.writes++
 	key := fmt.Sprint(keyPrefix, r.writes)

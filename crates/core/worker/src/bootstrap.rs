@@ -4,7 +4,7 @@
 //!  create:        write a log with the metadata and one conf change per member
 //!  join:          write a log with only the metadata; the leader sends the entries
 //!  open:          read and check everything ─► sync the log ─► open the database ─► load the store
-//!  leave_others:  drop uncommitted entries ─► log the removal of all other members
+//!  leave_others:  commit the entire log ─► log the removal of all other members
 //! ```
 //!
 //! *Invariants.*
@@ -542,7 +542,8 @@ pub fn open(
     }
     if role == Role::Leaver {
         let commit = log.hard_state().commit();
-        let entries = log.entries().iter().take_while(|entry| entry.index() <= commit);
+        let entries = log.entries().iter();
+        let entries = entries.filter(|entry| !is_pending_removal(entry, identity.member, commit));
         members_to_leave(identity.member, inspected.as_ref(), entries)?;
     }
     let (state, serves_v2, drops_v2) = (inspected.as_ref(), store.serves_v2, store.drops_v2);
@@ -665,8 +666,6 @@ pub struct Forced {
     pub commit_in_log: LogIndex,
     /// The new commit index, which covers the removal of the other members.
     pub commit: LogIndex,
-    /// The number of entries that were discarded because they were not known to be committed.
-    pub discarded: usize,
 }
 
 impl Opened {
@@ -682,37 +681,41 @@ impl Opened {
         Ok(())
     }
 
-    /// Makes this member a cluster of its own with all its data (`--force-new-cluster`): drops the
-    /// entries that another voter may have overruled, and commits the removal of all others.
+    /// Makes this member a cluster of its own (`--force-new-cluster`): commits its entire log,
+    /// in which any entry may have been acknowledged, and then the removal of all others.
     pub fn leave_others(&mut self) -> Result<Forced, StartError> {
-        let member = self.identity.member;
-        let restored = &mut self.restored;
-        // This commit index already covers the database's entries; see `restore`.
-        let mut commit = restored.hard_state.commit();
-        let mut retained = restored.entries.partition_point(|entry| entry.index() <= commit);
-        let (mut membership, applied) = (self.store.handle().membership(), self.store.applied().0);
-        for entry in restored.entries[..retained].iter().filter(|it| it.index() > applied.get()) {
-            membership.replay(entry, usize::MAX);
+        let (member, restored) = (self.identity.member, &mut self.restored);
+        let (entries, before) = (&mut restored.entries, restored.hard_state);
+        // The log is written again from the first entry that changes.
+        let mut unchanged = entries.len();
+        for (at, entry) in entries.iter_mut().enumerate() {
+            if is_pending_removal(entry, member, before.commit()) {
+                *entry = Entry { term: entry.term, index: entry.index, ..Entry::default() };
+                unchanged = unchanged.min(at);
+            }
         }
-        // A sole voter acknowledges an entry as soon as it is in the log, before the commit index.
-        if membership.members().filter(|it| !it.is_learner).map(|it| it.id).eq([member]) {
-            retained = restored.entries.len();
-            commit = restored.entries.last().map_or(commit, Entry::index).max(commit);
-        }
-        let others = members_to_leave(member, Some(&self.store), &restored.entries[..retained])?;
-        let discarded = restored.entries.len() - retained;
-        restored.entries.truncate(retained);
-        let term = restored.hard_state.term();
-        let entries = removal_entries(member, &others, term, commit);
-        let last = commit + entries.len() as u64;
-        let commit_in_log = LogIndex(self.commit_in_log);
-        let state = HardState { commit: Some(last), ..restored.hard_state };
-        self.wal.append(&entries, Some(&state))?;
+        let others = members_to_leave(member, Some(&self.store), &*entries)?;
+        let last = entries.last().map_or(before.commit(), Entry::index).max(before.commit());
+        // A torn write can keep an entry and lose the hard state with its term.
+        let term = entries.last().map_or(0, Entry::term).max(before.term());
+        entries.extend(removal_entries(member, &others, term, last));
+        let commit = entries.last().map_or(last, Entry::index).max(last);
+        restored.hard_state = HardState { term: Some(term), commit: Some(commit), ..before };
+        self.wal.append(&entries[unchanged..], Some(&restored.hard_state))?;
         self.wal.sync()?;
-        restored.entries.extend(entries);
-        restored.hard_state = state;
-        Ok(Forced { commit_in_log, commit: LogIndex(last), discarded })
+        Ok(Forced { commit_in_log: LogIndex(self.commit_in_log), commit: LogIndex(commit) })
     }
+}
+
+/// Whether `entry` removes the member `own`, and is not known to be committed. A forced start
+/// cancels such an entry, which would leave no member.
+fn is_pending_removal(entry: &Entry, own: MemberId, commit: u64) -> bool {
+    let removes_own = |change: ConfChange| {
+        change.r#type() == ConfChangeType::ConfChangeRemoveNode && change.node_id() == own.get()
+    };
+    entry.index() > commit
+        && entry.r#type() == EntryType::EntryConfChange
+        && proto::decode(entry.data()).is_ok_and(removes_own)
 }
 
 /// The members of the cluster that `own` is leaving, after `entries` are applied. Fails if `own`

@@ -1,4 +1,4 @@
-//! Reads and writes the file in which `--auto-join` keeps its [`Record`].
+//! Reads and writes the file with the [`Record`] of `--auto-join` and `--force-new-cluster`.
 //!
 //! The file is `member/auto-join`, so it disappears together with the member's data. etcd ignores
 //! unknown files in that directory.

@@ -118,10 +118,11 @@ impl Inspection<'_> {
             return Ok(Some(V2Data { keys: None, dropped: None, is_alone }));
         }
         // With several members, entries after the local commit index may never be committed.
-        let commit = if is_alone { u64::MAX } else { self.log.hard_state().commit() };
+        let commits_all = is_alone || self.role == Role::Leaver;
+        let commit = if commits_all { u64::MAX } else { self.log.hard_state().commit() };
         replay(&mut old, entries, commit)?;
         let census = old.census();
-        let is_wanted = self.serves_v2 && (is_alone || self.role == Role::Leaver);
+        let is_wanted = self.serves_v2 && commits_all;
         if is_wanted && old.was_used() {
             return Ok(Some(V2Data { keys: Some(Box::new(old)), dropped: None, is_alone }));
         }

@@ -81,7 +81,8 @@ impl Driver<'_> {
             _ => record.removal = worker::removal::read(&Real, directory).map_err(file_error)?,
         }
         self.report_data(&record);
-        let is_forced = force::takes_effect(config, settings, client, has_wal, &record).await;
+        let decision = force::decide(config, settings, client, has_wal, &record).await;
+        let is_forced = decision == force::Force::Obeyed;
         if is_forced && force::is_removed(config, settings, client).await {
             removal::refuse_force();
             return Ok(Next::Exit);
@@ -105,9 +106,8 @@ impl Driver<'_> {
         }
         if let Some(admin) = self.admin {
             admin.disconnect();
-            // A flag that takes effect is recorded only once it has.
-            force::record(directory, config.force_new_cluster && !is_forced)?;
         }
+        force::record(directory, decision)?;
         restore.iter().for_each(|_| Restore::warn_of_flag());
         let promotes = !config.replica && !record.is_replica;
         Ok(Next::Open(Opening { bootstrapped, is_forced, promotes }))

@@ -23,46 +23,53 @@ use crate::settings::start_error::{StartError, file_error};
 /// The number of surveys per election timeout, while the member waits for silent members.
 const SURVEYS_PER_TIMEOUT: u32 = 5;
 
-/// Whether the member has the flag, and obeys it. With `--auto-join` the others rejoin by
+/// What a start does about the flag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Force {
+    Unset,
+    Obeyed,
+    /// Ignored, until a start lacks the flag or `--auto-join`.
+    Ignored,
+    /// The flag has acted or met an empty member. It is ignored until a start lacks it.
+    Used,
+}
+
+/// Decides about the flag, and logs why it is ignored. With `--auto-join` the others rejoin by
 /// themselves, so nothing prompts the operator to remove the flag.
-pub(super) async fn takes_effect(
+pub(super) async fn decide(
     config: &Config,
     settings: &Settings,
     client: &Client,
     has_wal: bool,
     record: &Record,
-) -> bool {
+) -> Force {
     if !config.force_new_cluster {
-        return false;
+        return Force::Unset;
     }
     // A member that has lost its data would evict those that have it.
     let stamps = worker::stamps::read(&Real, &data_dir::of(config));
     let is_empty = !has_wal || stamps.is_ok_and(|it| it.is_successor);
-    if !config.auto_join.is_enabled {
-        if is_empty {
-            let remedy = "remove the flag here, and force a member that has the data";
-            let line =
-                logging::warn("ignoring --force-new-cluster, because this member has no data");
-            line.field("remedy", remedy).emit();
-        }
-        return !is_empty;
-    }
-    let reason = if is_empty || record.nonce.is_some() {
-        "this member has no data"
-    } else if record.had_force_flag {
-        "the previous start had the flag too"
-    } else if has_majority(config, settings, client).await == Some(true) {
-        "most members are running and have their data"
+    let joins = config.auto_join.is_enabled;
+    let repeated = "the previous start had the flag too";
+    let unjoined =
+        "remove the flag, or start once without --auto-join if the quorum is lost for good";
+    let (force, reason, remedy) = if is_empty || joins && record.nonce.is_some() {
+        let remedy = "remove the flag here, and force a member that has the data";
+        (Force::Used, "this member has no data", remedy)
+    } else if record.is_force_used {
+        let remedy = "remove the flag; if the quorum is lost for good, start this member once \
+                      without the flag, and then again with it";
+        (Force::Used, repeated, remedy)
+    } else if joins && record.had_force_flag {
+        (Force::Ignored, repeated, unjoined)
+    } else if joins && has_majority(config, settings, client).await == Some(true) {
+        (Force::Ignored, "most members are running and have their data", unjoined)
     } else {
-        return true;
+        return Force::Obeyed;
     };
-    logging::warn(
-        "auto-join: ignoring --force-new-cluster; remove the flag, or start once without \
-         --auto-join if the quorum is lost for good",
-    )
-    .field("reason", reason)
-    .emit();
-    false
+    let line = logging::warn("ignoring --force-new-cluster");
+    line.field("reason", reason).field("remedy", remedy).emit();
+    force
 }
 
 /// Asks the listed members. `None` if too few answer, or if the directory cannot be read.
@@ -103,11 +110,14 @@ pub(super) async fn is_removed(config: &Config, settings: &Settings, client: &Cl
     asked.join_all().await.contains(&true)
 }
 
-/// Stores whether this start has the flag.
-pub(super) fn record(directory: &DataDir, had_force_flag: bool) -> Result<(), StartError> {
-    let record = join_record::read(&Real, directory).map_err(file_error)?;
-    if record.had_force_flag == had_force_flag {
+/// Stores the decision. A flag that is obeyed is stored only once it has acted, as `Used`.
+pub(super) fn record(directory: &DataDir, force: Force) -> Result<(), StartError> {
+    // A start that needs the other fields has already failed if they cannot be read.
+    let stored = join_record::read(&Real, directory).unwrap_or_default();
+    let had_force_flag = matches!(force, Force::Ignored | Force::Used);
+    let record = Record { had_force_flag, is_force_used: force == Force::Used, ..stored.clone() };
+    if record == stored {
         return Ok(());
     }
-    join_record::write(&Real, directory, &Record { had_force_flag, ..record }).map_err(file_error)
+    join_record::write(&Real, directory, &record).map_err(file_error)
 }

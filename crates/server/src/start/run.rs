@@ -313,10 +313,7 @@ impl Prepared {
             return Err(reason);
         }
         // No member may join a forced cluster before the flag is recorded.
-        if is_forced
-            && self.admin.is_some()
-            && let Err(error) = force::record(&directory, true)
-        {
+        if is_forced && let Err(error) = force::record(&directory, force::Force::Used) {
             let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
             return Err(error);
         }

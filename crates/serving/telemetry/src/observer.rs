@@ -256,13 +256,7 @@ impl Observer for Reporter {
     }
 
     fn forced(&self, identity: Identity, what: Forced) {
-        let Forced { commit_in_log, commit, discarded } = what;
-        if discarded > 0 {
-            logging::info("discarding uncommitted WAL entries")
-                .field("commit-index-from-wal", &commit_in_log.get())
-                .field("number-of-discarded-entries", &discarded)
-                .emit();
-        }
+        let Forced { commit_in_log, commit } = what;
         logging::info("forcing restart member")
             .text("cluster-id", &identity.cluster)
             .text("local-member-id", &identity.member)

@@ -142,7 +142,8 @@ pub(super) fn force_flag(_: &Summary, member: &Observed) -> Outcome {
         return Ok(Passed);
     }
     let summary = format!("{} still runs with --{FORCE_NEW_CLUSTER}.", member.name());
-    let risk = "At its next start with this flag, it drops all other members from its list.";
+    let risk = "Quorate 2.0 ignores it at the next start, but etcd and older releases drop all \
+                other members.";
     let remedy = Remedy::new(&format!("Remove the flag, and then restart it. {IN_THE_FILE}"));
     fail(Warning, "force-flag", summary, [risk.to_owned()], remedy)
 }

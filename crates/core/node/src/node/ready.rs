@@ -126,7 +126,7 @@ impl Node {
         let before = self.effects.commit.len();
         let lacks_sync = self.commits.advance(now, reached, synced, &mut self.effects);
         // A write in progress may sync the commit index too, so wait for its result. Do not wait
-        // any longer: after a crash, `--force-new-cluster` drops the entries beyond that index.
+        // any longer: etcd's `--force-new-cluster` drops the entries beyond that index.
         if lacks_sync && !self.log.writes.iter().any(Logging::blocks_raft) {
             self.sync_log();
         }

@@ -70,6 +70,9 @@ pub struct Record {
     /// Whether the previous start had `--force-new-cluster`.
     #[serde(default)]
     pub had_force_flag: bool,
+    /// Whether that flag has acted or met an empty member, and every start since then has had it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_force_used: bool,
     /// Whether the member has joined with `--replica`. It then never promotes itself, even if a
     /// later start lacks the flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -91,14 +91,14 @@ fn a_joining_member_stores_only_its_identity() {
 }
 
 #[test]
-fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
+fn leaving_a_cluster_keeps_all_entries_and_drops_other_members() {
     let disk = found();
     let mut opened = open(&disk).unwrap();
     let own = opened.identity.member;
     let entry = |index: u64| Entry {
         term: Some(4),
         index: Some(index),
-        data: Some("never agreed on".into()),
+        data: Some("perhaps acknowledged".into()),
         ..Entry::default()
     };
     let state = HardState { term: Some(4), vote: Some(1), commit: Some(3) };
@@ -109,7 +109,7 @@ fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
     let mut opened = open(&disk).unwrap();
     assert_eq!(opened.restored.entries.len(), 6);
     let forced = opened.leave_others().unwrap();
-    let expected = Forced { commit_in_log: LogIndex(3), commit: LogIndex(5), discarded: 3 };
+    let expected = Forced { commit_in_log: LogIndex(3), commit: LogIndex(8) };
     assert_eq!(forced, expected);
     opened.wal.close().unwrap();
     drop((opened.database, opened.store));
@@ -117,11 +117,11 @@ fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
     // A later start reads the same from the log.
     let restored = open(&disk).unwrap().restored;
     let state = restored.hard_state;
-    assert_eq!((state.term(), state.vote(), state.commit()), (4, 1, 5));
+    assert_eq!((state.term(), state.vote(), state.commit()), (4, 1, 8));
     let all = changes(&restored.entries);
-    assert_eq!((restored.entries.len(), all.len()), (5, 5));
+    assert_eq!((restored.entries.len(), all.len()), (8, 5));
     for (at, (index, kind, id)) in all[3..].iter().enumerate() {
-        assert_eq!((*index, *kind), (at as u64 + 4, ConfChangeType::ConfChangeRemoveNode));
+        assert_eq!((*index, *kind), (at as u64 + 7, ConfChangeType::ConfChangeRemoveNode));
         assert_ne!(*id, own.get());
     }
     assert!(restored.entries[3..].iter().all(|entry| entry.term() == 4));
@@ -147,7 +147,7 @@ fn a_member_that_is_alone_already_has_nothing_to_leave() {
     bootstrap::create(&disk, &directory(), "a", alone, "t", &files()).unwrap();
     let mut opened = open(&disk).unwrap();
     let forced = opened.leave_others().unwrap();
-    let expected = Forced { commit_in_log: LogIndex(1), commit: LogIndex(1), discarded: 0 };
+    let expected = Forced { commit_in_log: LogIndex(1), commit: LogIndex(1) };
     assert_eq!(forced, expected);
     assert_eq!(opened.restored.entries.len(), 1);
 }
@@ -169,9 +169,35 @@ fn a_sole_voter_keeps_the_entries_beyond_its_commit_index() {
     drop((opened.database, opened.store));
 
     let mut opened = open(&disk).unwrap();
-    let expected = Forced { commit_in_log: LogIndex(1), commit: LogIndex(4), discarded: 0 };
+    let expected = Forced { commit_in_log: LogIndex(1), commit: LogIndex(4) };
     assert_eq!(opened.leave_others().unwrap(), expected);
     assert_eq!(changes(&opened.restored.entries)[2], (4, ConfChangeType::ConfChangeRemoveNode, 7));
+}
+
+#[test]
+fn a_pending_removal_of_the_forced_member_is_cancelled() {
+    let disk = found();
+    let mut opened = open(&disk).unwrap();
+    let removal = ConfChange {
+        r#type: Some(ConfChangeType::ConfChangeRemoveNode.into()),
+        node_id: Some(opened.identity.member.get()),
+        ..ConfChange::default()
+    };
+    // The hard state with the term of these entries is lost.
+    let at = |index, entry| Entry { term: Some(2), index: Some(index), ..entry };
+    let entries = [at(4, raft::conf_change_entry(&removal)), at(5, raft::normal_entry("a".into()))];
+    opened.wal.append(&entries, None).unwrap();
+    opened.wal.close().unwrap();
+    drop((opened.database, opened.store));
+
+    let mut opened = open(&disk).unwrap();
+    assert_eq!(opened.leave_others().unwrap().commit, LogIndex(7));
+    opened.wal.close().unwrap();
+    drop((opened.database, opened.store));
+    let restored = open(&disk).unwrap().restored;
+    assert_eq!(restored.entries[3..5], [at(4, Entry::default()), entries[1].clone()]);
+    assert!(restored.entries[5..].iter().all(|entry| entry.term() == 2));
+    assert_eq!((restored.hard_state.term(), changes(&restored.entries).len()), (2, 5));
 }
 
 #[test]
