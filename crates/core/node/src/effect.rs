@@ -118,6 +118,9 @@ pub enum Completion {
         /// Why the proposal was rejected.
         reason: Rejected,
     },
+    /// A change of leader has lost this proposal, which can never commit. If its caller still
+    /// waits, it is proposed again with [`crate::Input::Repeat`].
+    Lost(RequestId),
     /// A read may be answered from the view that is published now.
     ReadReady(Ticket),
     /// The TTL of a lease, or `None` if it does not exist. After [`Rejected::NotPrimaryLessor`] the

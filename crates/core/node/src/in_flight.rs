@@ -27,6 +27,7 @@ pub(crate) struct Submitted {
     pub(crate) proposal: Proposal,
     pub(crate) term: Term,
     until: Moment,
+    pub(crate) is_lost: bool,
 }
 
 /// The submitted proposals, by request ID.
@@ -35,7 +36,7 @@ pub(crate) struct Submitted {
 pub(crate) struct InFlight {
     pub(crate) submitted: BTreeMap<RequestId, Submitted>,
     pub(crate) bytes: usize,
-    /// The term of the last call to [`Self::take_lost`].
+    /// The term of the last call to [`Self::mark_lost`].
     pub(crate) checked: Term,
 }
 
@@ -49,7 +50,8 @@ impl InFlight {
     pub(crate) fn insert(&mut self, id: RequestId, proposal: Proposal, term: Term, until: Moment) {
         if self.has_room(proposal.bytes()) {
             self.bytes += proposal.bytes();
-            let replaced = self.submitted.insert(id, Submitted { proposal, term, until });
+            let submitted = Submitted { proposal, term, until, is_lost: false };
+            let replaced = self.submitted.insert(id, submitted);
             self.bytes -= replaced.map_or(0, |replaced| replaced.proposal.bytes());
         }
     }
@@ -63,22 +65,25 @@ impl InFlight {
 
     /// Forgets the proposals whose requests have timed out.
     pub(crate) fn expire(&mut self, now: Moment) {
-        self.take(|submitted| submitted.until <= now);
+        let expired = self.submitted.extract_if(.., |_, submitted| submitted.until <= now);
+        self.bytes -= expired.map(|(_, submitted)| submitted.proposal.bytes()).sum::<usize>();
     }
 
-    /// Removes and returns the proposals of the terms before `term`, in the order of their IDs.
-    pub(crate) fn take_lost(&mut self, term: Term) -> Vec<(RequestId, Proposal)> {
+    /// Marks the proposals of the terms before `term` as lost, and returns their IDs, each once.
+    pub(crate) fn mark_lost(&mut self, term: Term) -> Vec<RequestId> {
         if std::mem::replace(&mut self.checked, term) == term {
             return Vec::new();
         }
-        self.take(|submitted| submitted.term < term)
+        let older = self.submitted.iter_mut().filter(|(_, submitted)| submitted.term < term);
+        let marked = older.map(|(id, it)| (*id, std::mem::replace(&mut it.is_lost, true)));
+        marked.filter(|(_, was_lost)| !was_lost).map(|(id, _)| id).collect()
     }
 
-    fn take(&mut self, is_taken: impl Fn(&Submitted) -> bool) -> Vec<(RequestId, Proposal)> {
-        let taken = self.submitted.extract_if(.., |_, submitted| is_taken(submitted));
-        let taken: Vec<_> = taken.map(|(id, submitted)| (id, submitted.proposal)).collect();
-        self.bytes -= taken.iter().map(|(_, proposal)| proposal.bytes()).sum::<usize>();
-        taken
+    /// Removes and returns a proposal, if it is marked as lost.
+    pub(crate) fn take_lost(&mut self, id: RequestId) -> Option<Proposal> {
+        let proposal = self.submitted.get(&id).filter(|it| it.is_lost)?.proposal.clone();
+        self.remove(id);
+        Some(proposal)
     }
 }
 
@@ -95,7 +100,11 @@ mod tests {
                 for id in (0..=count as u64).map(RequestId) {
                     in_flight.insert(id, proposal.clone(), Term(term), Moment::default());
                 }
-                assert_eq!(in_flight.take_lost(Term(term + 1)).len(), count);
+                let lost = in_flight.mark_lost(Term(term + 1));
+                assert_eq!(
+                    lost.into_iter().filter_map(|id| in_flight.take_lost(id)).count(),
+                    count
+                );
             }
         }
     }

@@ -93,6 +93,8 @@ pub enum Input {
         /// The ID of the proposal.
         id: RequestId,
     },
+    /// The caller of a [lost](crate::Completion::Lost) proposal has shown that it still waits.
+    Repeat(RequestId),
     /// Requests a linearizable read; answered by [`crate::Completion::ReadReady`].
     ReadIndex {
         /// Identifies the request in its completion.

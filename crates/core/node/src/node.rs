@@ -289,6 +289,7 @@ impl Node {
                 self.propose(id, Proposal::Change(Box::new(change)));
             }
             Input::Withdraw { id } => self.withdraw(id),
+            Input::Repeat(id) => self.repeat(id),
             Input::ReadIndex { ticket } => self.read_index(ticket),
             Input::Lease { id, request, ticket } => self.request_lease(id, request, ticket),
             Input::CommitDatabase { ticket } => {
@@ -539,7 +540,7 @@ impl Node {
             let is_electing = !has_leader && status.term > self.leader_term;
             let until = self.now + self.config.heartbeat * ELECTING_TICKS;
             self.electing_until = is_electing.then_some(until);
-            mutant!(RepeatUndecided, self.repeat_lost(status.term));
+            mutant!(RepeatUndecided, self.report_lost(status.term));
             self.pause.leader_changed(&mut self.raft, self.now);
             self.reads.leader_changed();
         }

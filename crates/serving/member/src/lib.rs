@@ -80,13 +80,20 @@ pub const CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// has found no leader. The node's timer starts a little later than the caller's.
 const HELD_EXPIRY_WAIT: Duration = Duration::from_millis(200);
 
+/// The response to a proposal that a change of leader has lost. Its caller gets this error if it
+/// cannot show that it still waits.
+const LOST: Rejected = Rejected::TimeoutLeaderFail;
+
 /// Withdraws a proposal when its caller gives up. Otherwise the proposal would take effect once the
 /// cluster has a leader again.
 struct WithdrawOnDrop<'a>(&'a Links, RequestId);
 
 impl WithdrawOnDrop<'_> {
-    fn answered<T>(self, result: T) -> T {
-        std::mem::forget(self);
+    fn answered<T>(self, result: Result<T, Rejected>) -> Result<T, Rejected> {
+        // The node keeps a lost proposal until it is withdrawn.
+        if result.as_ref().err() != Some(&LOST) {
+            std::mem::forget(self);
+        }
         result
     }
 }
@@ -493,13 +500,34 @@ impl Member {
         let mut waiting = links.proposals.wait(id.get());
         self.send(Input::Propose { id, data })?;
         let pending = WithdrawOnDrop(links, id);
-        match tokio::time::timeout(self.0.request_timeout, &mut waiting).await {
+        match tokio::time::timeout(self.0.request_timeout, self.outcome(&mut waiting)).await {
             Ok(Ok(result)) => return pending.answered(result),
             Ok(Err(Gone)) => return Err(Rejected::Stopped),
             Err(_) => {}
         }
         // Box this rare path, so that it does not enlarge the future of every proposal.
         Box::pin(self.end_overdue(waiting, pending)).await
+    }
+
+    /// Waits for the response to a proposal, and repeats a lost one while its caller still waits.
+    /// An abandoned write could otherwise overwrite a newer one.
+    async fn outcome<T>(
+        &self,
+        waiting: &mut Waiting<'_, Result<T, Rejected>>,
+    ) -> Result<Result<T, Rejected>, Gone> {
+        loop {
+            let result = (&mut *waiting).await?;
+            if result.as_ref().err() != Some(&LOST) {
+                return Ok(result);
+            }
+            waiting.renew();
+            if !Box::pin(net::caller::still_waits()).await {
+                return Ok(result);
+            }
+            if let Err(refusal) = self.send(Input::Repeat(RequestId(waiting.number()))) {
+                return Ok(Err(refusal));
+            }
+        }
     }
 
     /// Ends a proposal that has had no response within the request timeout.
@@ -571,10 +599,10 @@ impl Member {
         let id = self.0.ids.next();
         change.id = Some(id.get());
         let begun = Instant::now();
-        let waiting = self.0.links.conf_changes.wait(id.get());
+        let mut waiting = self.0.links.conf_changes.wait(id.get());
         self.send(Input::ProposeConfChange { id, change })?;
         let pending = WithdrawOnDrop(&self.0.links, id);
-        match tokio::time::timeout(CHANGE_WAIT_MAX, waiting).await {
+        match tokio::time::timeout(CHANGE_WAIT_MAX, self.outcome(&mut waiting)).await {
             Ok(Ok(result)) => pending.answered(result),
             Ok(Err(Gone)) => Err(Rejected::Stopped),
             Err(_) => Err(self.timeout(begun)),

@@ -86,6 +86,11 @@ impl<T> Waiting<'_, T> {
     pub(super) const fn number(&self) -> u64 {
         self.number
     }
+
+    /// Waits for a further response, after one has been returned.
+    pub(super) fn renew(&mut self) {
+        self.waiters.shard(self.number).lock().insert(self.number, Slot::Waiting(None));
+    }
 }
 
 impl<T> Future for Waiting<'_, T> {

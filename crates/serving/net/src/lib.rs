@@ -12,6 +12,7 @@
 //!
 //! *Absent.* HTTP servers and gRPC, which are in the crates `grpc` and `rpc`.
 
+pub mod caller;
 pub mod contain;
 pub mod descriptors;
 mod dial;

@@ -7,7 +7,8 @@
 //! *Invariants.*
 //! 1. A bound proposal goes only to a leader that has announced in this term that it accepts them.
 //!    Other leaders, such as etcd, get a `MsgProp`, which is never repeated.
-//! 2. A proposal is repeated only if this member has applied every entry of its term, one by one.
+//! 2. A proposal is repeated only if this member has applied every entry of its term, one by one,
+//!    and its caller has then shown that it still waits.
 //!
 //! *Contract.* None; see decision 074.
 
@@ -17,6 +18,7 @@ use proto::raftpb::{Message, MessageType};
 use raft::Role;
 
 use super::Node;
+use crate::effect::Completion;
 use crate::held::Proposal;
 use crate::input::BOUND_PROPOSAL;
 
@@ -84,9 +86,15 @@ impl Node {
         }
     }
 
-    /// Proposes again what was submitted before `term`, after an entry of `term` has been applied.
-    pub(super) fn repeat_lost(&mut self, term: Term) {
-        for (id, proposal) in self.proposals.in_flight.take_lost(term) {
+    /// Reports what was submitted before `term` as lost, after an entry of `term` has been applied.
+    pub(super) fn report_lost(&mut self, term: Term) {
+        let lost = self.proposals.in_flight.mark_lost(term);
+        self.completions.extend(lost.into_iter().map(Completion::Lost));
+    }
+
+    /// Proposes a lost proposal again, unless it has been forgotten.
+    pub(super) fn repeat(&mut self, id: RequestId) {
+        if let Some(proposal) = self.proposals.in_flight.take_lost(id) {
             self.propose(id, proposal);
         }
     }

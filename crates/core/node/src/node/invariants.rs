@@ -238,9 +238,9 @@ impl InFlight {
     fn check(&self, raft: &Raft) -> Checked {
         let mut bytes = 0;
         for (id, submitted) in &self.submitted {
-            // A proposal of a term before `checked` is lost, and must have been repeated.
+            // A proposal of a term before `checked` is lost, and must have been reported.
             let terms = [self.checked, submitted.term, raft.status().term];
-            invariant!(terms.is_sorted(), id, terms);
+            invariant!(submitted.is_lost || terms.is_sorted(), id, terms);
             bytes += submitted.proposal.bytes();
         }
         invariant!(bytes == self.bytes, bytes, self.bytes);

@@ -95,7 +95,7 @@ impl Node {
                 // Do this after the finished proposals are forgotten. A proposal in this batch
                 // could otherwise count as lost, and be applied twice.
                 if let Some(term) = self.raft.log().term(index) {
-                    self.repeat_lost(term);
+                    self.report_lost(term);
                 }
                 if force_snapshot {
                     self.commits.force_snapshot();

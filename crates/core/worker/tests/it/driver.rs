@@ -293,6 +293,7 @@ impl Outputs for Outside<'_> {
                 assert!(self.shared.revision() >= acknowledged, "a stale read");
             }
             Completion::Refused { .. }
+            | Completion::Lost(_)
             | Completion::TicketRefused(..)
             | Completion::Progress(..) => {}
             Completion::Published

@@ -97,7 +97,8 @@ pub(super) fn upgrade(
     let is_bearer = protocol(&head.headers).is_some_and(|given| given.starts_with(BEARER));
     let head = RequestHead { method: Method::POST, headers: forwarded(&head.headers), ..head };
     let upgraded = hyper::upgrade::on(&mut request);
-    let task = net::contain::spawn(run(pipeline.clone(), head, upgraded));
+    let task =
+        net::contain::spawn(net::caller::without_pings(run(pipeline.clone(), head, upgraded)));
     *sockets.0.lock() = Some(task);
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;

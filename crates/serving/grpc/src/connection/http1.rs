@@ -59,6 +59,7 @@ pub async fn serve<F, B>(
         let (head, body) = request.into_parts();
         let (body, unread) = unread::track(&head.headers, body);
         let response = service(Request::from_parts(head, Source::Connection(body)));
+        let response = net::caller::without_pings(response);
         async move {
             let response = response.await;
             let is_reusable = unread.discard().await;

@@ -93,6 +93,9 @@ impl Connection {
             return Err(connection_error(Reason::FRAME_SIZE_ERROR));
         }
         if head.has(flag::ACK) {
+            if let [0, 0, 0, 0, a, b, c, d] = *payload {
+                self.answered_ping = self.answered_ping.max(u32::from_be_bytes([a, b, c, d]));
+            }
             if payload == SHUTDOWN_PING && self.shutdown == Shutdown::Announced {
                 self.shutdown = Shutdown::After(self.newest);
                 let buffer = self.output.buffer();

@@ -184,6 +184,8 @@ pub struct Connection {
     is_blocked: bool,
     budget: Budget,
     pings: Option<Pings>,
+    /// See [`Self::answered_ping`].
+    answered_ping: u32,
     shutdown: Shutdown,
     has_failed: bool,
     reached: Option<Limit>,
@@ -219,6 +221,7 @@ impl Connection {
             room: i64::from(WINDOW_DEFAULT),
             is_blocked: false,
             budget: Budget::default(),
+            answered_ping: 0,
             pings: match limits.dialect {
                 Dialect::GrpcGo { ping_interval_min } => Some(Pings::new(ping_interval_min)),
                 Dialect::NetHttp => None,
@@ -352,6 +355,16 @@ impl Connection {
     /// Sends a keepalive ping.
     pub fn ping(&mut self) {
         frame::write_ping(self.output.buffer(), 0, b"keep it!");
+    }
+
+    /// Sends a ping with a number.
+    pub fn ping_numbered(&mut self, number: u32) {
+        frame::write_ping(self.output.buffer(), 0, &u64::from(number).to_be_bytes());
+    }
+
+    /// The highest number of [`Self::ping_numbered`] that the client has acknowledged, or 0.
+    pub const fn answered_ping(&self) -> u32 {
+        self.answered_ping
     }
 }
 

@@ -12,6 +12,7 @@ use worker::pump::{Outputs, Report};
 
 use super::Context;
 use super::prefetch::Prefetcher;
+use crate::LOST;
 use crate::heartbeats::Heartbeats;
 use crate::network::{PeerSender, count_appends};
 use crate::pre_vote_log::PreVoteLog;
@@ -86,6 +87,10 @@ impl Outputs for Ports {
             Completion::Refused { id, reason } => {
                 links.conf_changes.respond(id.get(), Err(reason.clone()), wakes);
                 links.proposals.respond(id.get(), Err(reason), wakes);
+            }
+            Completion::Lost(id) => {
+                links.conf_changes.respond(id.get(), Err(LOST), wakes);
+                links.proposals.respond(id.get(), Err(LOST), wakes);
             }
             Completion::ReadReady(ticket)
             | Completion::DatabaseCommitted(ticket)

@@ -93,6 +93,8 @@ pub enum Notification {
     Changed(RequestId, ConfChanged),
     /// A proposal was rejected and will never be in the log.
     Refused(RequestId, Rejected),
+    /// A change of leader has lost a proposal.
+    Lost(RequestId),
     /// The request with this ticket has completed.
     Ready(Ticket),
     /// The request with this ticket was rejected.

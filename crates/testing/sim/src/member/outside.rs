@@ -99,6 +99,7 @@ impl Outputs for Outside {
             | Completion::Transferred(ticket) => Some(Notification::Ready(ticket)),
             Completion::TicketRefused(ticket, _) => Some(Notification::NotReady(ticket)),
             Completion::Refused { id, reason } => Some(Notification::Refused(id, reason)),
+            Completion::Lost(id) => Some(Notification::Lost(id)),
             Completion::Published | Completion::Progress(..) => None,
             Completion::Lease(ticket, answer) => Some(Notification::Lease(ticket, answer)),
             Completion::Removed => Some(Notification::Removed),

@@ -518,6 +518,8 @@ impl World {
                 self.observer.refuses(request, &self.history.log)?;
                 self.client_refused(id, request, &reason);
             }
+            // Every caller counts as waiting, so that as many proposals as possible are repeated.
+            Notification::Lost(request) => self.input(id, Input::Repeat(request))?,
             Notification::Ready(ticket) => self.client_ready(id, ticket, true)?,
             Notification::NotReady(ticket) => self.client_ready(id, ticket, false)?,
             Notification::Lease(ticket, answer) => self.lease_answered(id, ticket, answer),

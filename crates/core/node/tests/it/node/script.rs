@@ -216,6 +216,7 @@ fn show_answer(answer: &Completion) -> String {
         Completion::Refused { id, reason } => {
             format!("request {id} refused: {}", reason.status().1)
         }
+        Completion::Lost(id) => format!("request {id} is lost"),
         Completion::ReadReady(ticket) => format!("read {} ready", ticket.0),
         Completion::TicketRefused(ticket, reason) => {
             format!("ticket {} refused: {}", ticket.0, reason.status().1)

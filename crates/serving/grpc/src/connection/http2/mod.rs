@@ -161,8 +161,8 @@ async fn drive<I, F, B>(
             report(limit);
         }
         polled
-    })
-    .await;
+    });
+    let ended = net::caller::with_pings(ended).await;
     let Server { stream, exchanges, .. } = server;
     drop((exchanges, guard));
     if ended.is_ok() {
@@ -254,6 +254,9 @@ where
                 }
             }
             self.numbers = numbers;
+            if let Some(number) = net::caller::exchange_pings(self.connection.answered_ping()) {
+                self.connection.ping_numbered(number);
+            }
             let written = self.poll_write(context)?;
             if self.connection.is_over() && written.is_ready() {
                 return Poll::Ready(Ok(()));

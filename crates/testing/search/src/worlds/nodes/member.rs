@@ -189,7 +189,13 @@ impl Member {
             // A cancelled snapshot stays on its way, because it may have been sent completely.
             let snapshots = effects.snapshots.into_iter().map(|snapshot| snapshot.message);
             output.messages.extend(effects.send.into_iter().chain(snapshots).map(Shared::new));
-            output.completions.extend(effects.completions);
+            for completion in effects.completions {
+                match completion {
+                    // Every caller still waits.
+                    Completion::Lost(id) => turn.inputs.push(Input::Repeat(id)),
+                    _ => output.completions.push(completion),
+                }
+            }
             for worker in [Worker::Log, Worker::Apply, Worker::Commit] {
                 while self.workers.has_work(worker) && !plan.slow.contains(&(id, worker)) {
                     self.workers.work(worker, turn)?;
