@@ -15,7 +15,7 @@ const FREE_DELAY: Duration = Duration::from_millis(20);
 
 /// Commits the database until the queue is closed and empty.
 pub(super) fn run(mut worker: CommitWorker, context: &Context) -> Result<(), Fatal> {
-    let Context { links, queues, clock, observer } = context;
+    let Context { links, queues, clock, observer, .. } = context;
     let mut next_scrub = clock.now() + limits::SCRUB_PAUSE_MAX;
     loop {
         let now = clock.now();

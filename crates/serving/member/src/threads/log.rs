@@ -7,7 +7,7 @@ use super::Context;
 
 /// Writes the log until the queue is closed and empty, and then closes the log.
 pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal> {
-    let Context { links, queues, clock, observer } = context;
+    let Context { links, queues, clock, observer, .. } = context;
     *links.needed_segments.lock() = Some(worker.needed_segments());
     while let Some(effects) = queues.log.take(None) {
         if effects.is_empty() {
