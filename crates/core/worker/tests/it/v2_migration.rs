@@ -174,13 +174,13 @@ fn members_that_would_lose_keys_or_differ_are_refused_unchanged() {
     let line = refused(&several(), true);
     assert!(line.contains("(1 key)") && line.contains("--force-new-cluster"), "{line}");
 
-    // A member that leaves its cluster imports only the keys that were committed.
+    // A member that leaves its cluster imports the keys of its entire log.
     let disk = several();
     let mut opened = open(&disk, Role::Leaver, true).unwrap();
     opened.leave_others().unwrap();
     opened.migrate_v2(Moment::default()).unwrap();
     let shared = opened.store.handle();
-    assert!(shared.v2().get(b"/1/a").is_ok() && shared.v2().get(b"/1/b").is_err());
+    assert!(shared.v2().get(b"/1/a").is_ok() && shared.v2().get(b"/1/b").is_ok());
     assert_eq!(shared.members().len(), 1);
 }
 
