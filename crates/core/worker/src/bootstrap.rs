@@ -512,11 +512,7 @@ pub fn open(
 ) -> Result<Opened, StartError> {
     let is_unconfirmed = role == Role::UnconfirmedMember;
     let role = if is_unconfirmed { Role::Member } else { role };
-    if role == Role::Member
-        && let Some(committed) = crate::contradiction::read(&**disk, dir)?
-    {
-        return Err(StartError::Contradicted { dir: dir.clone(), committed });
-    }
+    crate::contradiction::check(&**disk, dir, role)?;
     let at = wal::snapshots(&**disk, dir.wal())?.pop().unwrap_or_default();
     let files = LastSnapshot { disk, dir, at: &at };
     let (mut found, founders) = match Found::inspect(disk, dir, options, LogIndex(at.index())) {

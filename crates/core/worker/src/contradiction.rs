@@ -6,7 +6,7 @@ use base::LogIndex;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 
-use crate::bootstrap::StartError;
+use crate::bootstrap::{Role, StartError};
 use crate::record;
 
 /// The name of the file in the directory `member`.
@@ -17,6 +17,12 @@ pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<LogIndex>, StartErr
     let remedy = "keep the directory, which may have writes that its cluster lacks, and move \
                   only this file aside to read them with `quorate utl rescue`";
     Ok(record::read::<Option<u64>>(disk, &dir.member(), NAME, remedy)?.map(LogIndex))
+}
+
+/// Fails if the directory is marked, and its member would take part in its cluster.
+pub(crate) fn check(disk: &dyn Disk, dir: &DataDir, role: Role) -> Result<(), StartError> {
+    let marked = if role == Role::Member { read(disk, dir)? } else { None };
+    marked.map_or(Ok(()), |committed| Err(StartError::Contradicted { dir: dir.clone(), committed }))
 }
 
 /// Marks the directory durably, and returns the line with which the member exits.
