@@ -65,7 +65,8 @@ func awaitUsers(t *testing.T, c *apicase.C) {
 }
 
 // TestJWTEndsWithItsPassword revokes an administrator's JWT. A member learns of that from the log, from a snapshot, or from
-// its own database after a restart. As in etcd, the JWT still renews leases, and changes of other users do not revoke one.
+// its own database after a restart. As in etcd, it renews leases after a new password, and changes of other users do
+// not revoke one.
 func TestJWTEndsWithItsPassword(t *testing.T) {
 	harness.Parallel(t)
 	for name, revocation := range revocations {
@@ -98,7 +99,9 @@ func TestJWTEndsWithItsPassword(t *testing.T) {
 				}
 				renewals := expect.ResultOf(pb.NewLeaseClient(caller.Conn).LeaseKeepAlive(fixture.WithToken(caller.Ctx, old)))(t)
 				caller.Must(renewals.Send(&pb.LeaseKeepAliveRequest{ID: lease}))
-				if renewed, err := renewals.Recv(); renewed.GetTTL() == 0 {
+				// Only the log tells a new user from a new password.
+				renewed, err := renewals.Recv()
+				if name == "new password" && renewed.GetTTL() == 0 || name == "new user" && source == "log" && err == nil {
 					t.Errorf("a renewal with the revoked token: %v", err)
 				}
 				outdated := caller.Login("admin", "admin!")

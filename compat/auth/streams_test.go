@@ -161,20 +161,7 @@ func TestWatchDoesNotPassToANewUserOfTheSameName(t *testing.T) {
 	w := startStalledWatch(t)
 	w.As("root", func() { w.Prepare("user delete ann", "user add ann", "user grant ann r") })
 	w.put("s/key", "forbidden")
-	for {
-		response := expect.ResultOf(w.stream.Recv())(t)
-		for _, event := range response.Events {
-			if string(event.Kv.Value) == "forbidden" {
-				t.Fatal("the watcher of the deleted user received a later event")
-			}
-		}
-		if response.Canceled {
-			if !strings.Contains(response.CancelReason, "invalid auth token") {
-				t.Errorf("the watch ended with %q", response.CancelReason)
-			}
-			return
-		}
-	}
+	expectUnavailable(t, w.stream)
 }
 
 // TestGoWatcherAndChangingPermissions checks that a watch of the Go client survives when authentication is enabled, as

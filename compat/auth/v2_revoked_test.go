@@ -31,25 +31,40 @@ func withV2Admin(t *testing.T) (*harness.Member, func(method, path, body string)
 	return m, asRoot
 }
 
-// TestV2WatchDoesNotPassToANewUserOfTheSameName also checks that a new password does not end the watch.
-func TestV2WatchDoesNotPassToANewUserOfTheSameName(t *testing.T) {
+// TestV2WatchEndsWithItsPassword also checks that another change of the user does not end the watch.
+func TestV2WatchEndsWithItsPassword(t *testing.T) {
+	harness.Parallel(t)
+	for _, isReplaced := range []bool{false, true} {
+		m, asRoot := withV2Admin(t)
+		watch := httpcall.V2Call{Method: "GET", Path: "/v2/keys/k?wait=true&stream=true", Header: http.Header{"Authorization": {v2AnnLogin}}}
+		response := expect.ResultOf(watch.Send(m.ClientURL()))(t)
+		defer response.Body.Close()
+		events := bufio.NewReader(response.Body)
+		asRoot("PUT", "/v2/auth/users/ann", `{"user":"ann","grant":["guest"]}`)
+		asRoot("PUT", "/v2/keys/k", "value=permitted")
+		if event, err := events.ReadString('\n'); !strings.Contains(event, "permitted") {
+			t.Fatalf("after a new role, the watch received %q, %v", event, err)
+		}
+		if isReplaced {
+			asRoot("DELETE", "/v2/auth/users/ann", "")
+			asRoot("PUT", "/v2/auth/users/ann", v2Ann)
+		} else {
+			asRoot("PUT", "/v2/auth/users/ann", `{"user":"ann","password":"new"}`)
+		}
+		asRoot("PUT", "/v2/keys/k", "value=secret")
+		if event, _ := events.ReadString('\n'); event != "" {
+			t.Errorf("the watch received %q; the user was replaced: %t", event, isReplaced)
+		}
+	}
+}
+
+// TestV2EmptyPasswordIsNoPassword stores a zero byte, whose hash is that of the empty password.
+func TestV2EmptyPasswordIsNoPassword(t *testing.T) {
 	harness.Parallel(t)
 	m, asRoot := withV2Admin(t)
-	watch := httpcall.V2Call{Method: "GET", Path: "/v2/keys/k?wait=true&stream=true", Header: http.Header{"Authorization": {v2AnnLogin}}}
-	response := expect.ResultOf(watch.Send(m.ClientURL()))(t)
-	defer response.Body.Close()
-	events := bufio.NewReader(response.Body)
-	asRoot("PUT", "/v2/auth/users/ann", `{"user":"ann","password":"new"}`)
-	asRoot("PUT", "/v2/keys/k", "value=permitted")
-	if event, err := events.ReadString('\n'); !strings.Contains(event, "permitted") {
-		t.Fatalf("after a new password, the watch received %q, %v", event, err)
-	}
-	asRoot("DELETE", "/v2/auth/users/ann", "")
-	asRoot("PUT", "/v2/auth/users/ann", v2Ann)
-	asRoot("PUT", "/v2/keys/k", "value=secret")
-	if event, _ := events.ReadString('\n'); event != "" {
-		t.Errorf("the watch of the deleted user received %q", event)
-	}
+	asRoot("PUT", "/v2/auth/users/ann", `{"user":"ann","password":"\u0000"}`)
+	login := http.Header{"Authorization": {"Basic YW5uOg=="}}
+	httpcall.ExpectStatus(t, m.ClientURL(), httpcall.V2Call{Method: "GET", Path: "/v2/auth/users", Header: login}, "401")
 }
 
 // TestV2ChangeIsCheckedAfterItsBody deletes an administrator whose request was admitted, but whose body is still to come.

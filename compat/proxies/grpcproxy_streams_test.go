@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	electionpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/apicase"
@@ -180,7 +182,8 @@ func TestGrpcProxyResumesUnderLimit(t *testing.T) {
 // and end only for the user who loses the permission.
 func TestGrpcProxyWatchPermissions(t *testing.T) {
 	harness.Parallel(t)
-	m := harness.Launch(t, harness.Ours, fixture.CheapBcrypt...)
+	secret := fixture.WriteFile(t, filepath.Join(t.TempDir(), "secret"), strings.Repeat("s", 32))
+	m := harness.Launch(t, harness.Ours, "--bcrypt-cost=4", "--auth-token=jwt,sign-method=HS256,priv-key="+secret)
 	ctx, must := proxyContext(t), expect.Succeeds(t)
 	enableProxyUsers(t, ctx, m)
 	conn := fixture.StartProxy(t, fixture.ServerBinaries(t)[1], []string{m.Endpoint()}).Dial()
@@ -193,14 +196,15 @@ func TestGrpcProxyWatchPermissions(t *testing.T) {
 	if response := ann.next(); !response.Created || !strings.Contains(response.CancelReason, "permission denied") {
 		t.Errorf("ann's watcher of z gets %v", response)
 	}
-	// A new password makes ann's token invalid, as its expiry would.
-	must(auth.UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "ann", Password: "new"}))
+	// Any change of users makes ann's JWT outdated.
+	must(auth.UserAdd(root, &pb.AuthUserAddRequest{Name: "other", Password: "other"}))
+	root = loggedIn(t, ctx, conn, "root")
 	must(kv.Put(root, &pb.PutRequest{Key: []byte("a")}))
 	bob.expect("a")
 	ann.expect("a")
 
 	must(auth.UserRevokeRole(root, &pb.AuthUserRevokeRoleRequest{Name: "ann", Role: "ann"}))
-	must(kv.Put(root, &pb.PutRequest{Key: []byte("a")}))
+	must(kv.Put(loggedIn(t, ctx, conn, "root"), &pb.PutRequest{Key: []byte("a")}))
 	bob.expect("a")
 	if response := ann.next(); !response.Canceled || len(response.Events) > 0 {
 		t.Errorf("without the permission, ann gets %v", response)
@@ -272,6 +276,49 @@ func TestGrpcProxyNamespace(t *testing.T) {
 	err = conn.Invoke(ctx, "/etcdserverpb.KV/Future", &pb.RangeRequest{Key: []byte("e/1")}, &pb.RangeResponse{})
 	if status.Code(err) != codes.Unimplemented {
 		t.Errorf("an unknown method gets %v", err)
+	}
+}
+
+// TestGrpcProxyNamespaceHidesOtherKeys calls the administrative methods that could reveal a key or a value.
+func TestGrpcProxyNamespaceHidesOtherKeys(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours)
+	proxy := fixture.ServerBinaries(t)[1]
+	conn := fixture.StartProxy(t, proxy, []string{m.Endpoint()}, "--namespace=ns/").Dial()
+	open := fixture.StartProxy(t, proxy, []string{m.Endpoint()}).Dial()
+	ctx, must := proxyContext(t), expect.Succeeds(t)
+	call := func(conn *grpc.ClientConn, method string) error {
+		stream := expect.ResultOf(conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method))(t)
+		must(nil, stream.SendMsg(&emptypb.Empty{}))
+		return stream.RecvMsg(&emptypb.Empty{})
+	}
+	const maintenance, cluster = "/etcdserverpb.Maintenance/", "/etcdserverpb.Cluster/"
+	for _, method := range []string{maintenance + "Snapshot", maintenance + "Hash", maintenance + "HashKV",
+		cluster + "MemberAdd", cluster + "MemberUpdate", "/quorate.v1.Explorer/Overview"} {
+		if err := call(conn, method); !strings.Contains(harness.Error(err), "--namespace") {
+			t.Errorf("%s with a namespace: %v", method, err)
+		}
+		if err := call(open, method); status.Code(err) == codes.Unimplemented {
+			t.Errorf("%s without a namespace: %v", method, err)
+		}
+	}
+	for _, method := range []string{maintenance + "Status", maintenance + "Alarm", cluster + "MemberList"} {
+		must(nil, call(conn, method))
+	}
+
+	auth := pb.NewAuthClient(conn)
+	must(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"}))
+	for _, keys := range []string{"a", "a ns/", "n o", "ns/a", "ns/b z", "ns0 \x00"} {
+		key, end, _ := strings.Cut(keys, " ")
+		must(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: "r",
+			Perm: &authpb.Permission{Key: []byte(key), RangeEnd: []byte(end)}}))
+	}
+	var listed []string
+	for _, permission := range expect.ResultOf(auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "r"}))(t).Perm {
+		listed = append(listed, string(permission.Key))
+	}
+	if got := strings.Join(listed, " "); got != "n ns/a ns/b" {
+		t.Errorf("the role has permissions that start at %s", got)
 	}
 }
 

@@ -237,7 +237,7 @@ func TestGrpcProxyEtcdctlOutputMatchesEtcd(t *testing.T) {
 		"get  --from-key a --keys-only", "get nothing", "put a", "watch --rev=1 a", "watch --rev=2 --prefix b --prev-kv", "watch --rev=2 a z",
 		"del a --prev-kv", "del --prefix z", "lease grant 60", "lease list", "lease revoke 1234", "lease timetolive 1234 --keys",
 		"member list", "endpoint health", "compaction 3", "get a --rev=2", "get a --rev=2 --consistency=s", "get a --rev=99", "watch --rev=1 a", "alarm list",
-		"user list", "role add r", "role list", "role grant-permission r read a b", "role get r", "user add u:p", "user get u", "auth status",
+		"user list", "role add r", "role list", "role grant-permission r read a z", "role get r", "user add u:p", "user get u", "auth status",
 		"elect -l nobody --command-timeout=1s", "lock l echo held", "check datascale --load=x", "endpoint hashkv --rev=99",
 	}
 	for _, namespace := range []string{"", "ns/"} {
@@ -280,7 +280,12 @@ func TestGrpcProxyEtcdctlOutputMatchesEtcd(t *testing.T) {
 		running.Wait()
 		for at, line := range lines {
 			for i, name := range []string{"etcd's before etcd", "etcd's before quorate", "ours before etcd", "ours before quorate"} {
-				if said[i][at] != said[0][at] {
+				// Unlike etcd's proxy, ours gives no hash of the keys outside a namespace.
+				if i >= 2 && namespace != "" && strings.HasPrefix(line, "endpoint hashkv") {
+					if !strings.Contains(said[i][at], "not available through a proxy with --namespace") {
+						t.Errorf("%q, namespace %q, %s: %s", line, namespace, name, said[i][at])
+					}
+				} else if said[i][at] != said[0][at] {
 					t.Errorf("%q, namespace %q, %s\n%s", line, namespace, name, expect.SideBySide(said[0][at], said[i][at]))
 				}
 			}

@@ -154,6 +154,8 @@ reasons! {
     V2PermissionDenied => PermissionDenied, "Insufficient credentials";
     /// The token is invalid or has expired.
     InvalidAuthToken => Unauthenticated, "etcdserver: invalid auth token";
+    /// A running call began with a password that its user no longer has. etcd has no such error.
+    PasswordChanged => Unavailable, "etcdserver: the user's password has changed; log in again";
     /// No leader is known.
     NoLeader => Unavailable, "etcdserver: no leader";
     /// Only the leader can serve the request.

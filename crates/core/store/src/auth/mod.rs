@@ -103,6 +103,8 @@ pub struct Auth {
     is_enabled: bool,
     was_ever_enabled: bool,
     revision: u64,
+    /// The auth revision of the database that this state was loaded from.
+    loaded_at: u64,
     /// The users by name, in the same order as in the database.
     users: BTreeMap<Bytes, User>,
     roles: BTreeMap<Bytes, authpb::Role>,
@@ -150,6 +152,7 @@ impl Auth {
             is_enabled,
             was_ever_enabled,
             revision,
+            loaded_at: revision,
             users: BTreeMap::new(),
             role_hashes: roles.values().map(order::role_hash).sum(),
             roles,
@@ -207,6 +210,12 @@ impl Auth {
         self.user(user).map(|user| user.since)
     }
 
+    /// Whether the user of this name at `revision` is known to be deleted. [`Self::since`] also
+    /// covers a user who may have been replaced before the state was loaded.
+    pub fn is_deleted(&self, user: &str, revision: u64) -> bool {
+        self.since(user).is_none_or(|since| since.user > revision.max(self.loaded_at))
+    }
+
     /// Whether authentication is on.
     pub fn is_enabled(&self) -> bool {
         self.is_enabled
@@ -236,6 +245,11 @@ impl Auth {
             return Err(ApplyError::NoPasswordUser);
         }
         Ok((user.row.password.clone(), self.revision))
+    }
+
+    /// A user's password hash, also while authentication is off. It is empty if there is none.
+    pub fn hash_of(&self, name: &str) -> Option<Bytes> {
+        self.user(name).map(|user| user.row.password.clone())
     }
 
     /// Whether a user was added without a password.

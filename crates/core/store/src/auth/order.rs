@@ -8,14 +8,17 @@
 //!   grant is listed again, and the old rights remain.
 //! - The check of an inverted range depends on the shape of [`super::tree`].
 //!
-//! *Invariant.* While the order may differ between members, the proposer sends only entries whose
-//! result does not depend on it. Decision 111 lists the exceptions.
+//! *Invariants.*
+//! 1. While the order may differ between members, the proposer sends only entries whose result does
+//!    not depend on it. Decision 111 lists the exceptions.
+//! 2. After a grant, its range has no other right in the role. The proposer sees to that.
 
 use std::num::Wrapping;
 use std::sync::atomic::Ordering;
 
 use crc32c::crc32c;
 use prost::Message;
+use proto::authpb::permission::Type;
 use proto::authpb::{Permission, Role};
 use proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
 use serde::{Deserialize, Serialize};
@@ -66,7 +69,8 @@ impl AuthState {
         }
     }
 
-    /// The revocation to propose before `grant`, if the grant alone could have different results.
+    /// The revocation to propose before `grant`, if the grant alone could have different results,
+    /// or would leave a right that it takes away.
     pub fn revocation_before(
         &self,
         grant: &AuthRoleGrantPermissionRequest,
@@ -81,10 +85,13 @@ impl AuthState {
             let may_differ = self.is_order_in_doubt.load(Ordering::Relaxed)
                 || role.key_permission.len() > SORTED_STABLY;
             // A grant of the present rights at most lists them again, which the digest ignores.
-            same_start().any(|has| has.range_end == *range_end && has != granted)
+            let changes = |has: &Permission| has.range_end == *range_end && has != granted;
+            if may_differ {
                 // The only permission with its start key is the first in every order.
-                && same_start().count() > 1
-                && may_differ
+                return same_start().count() > 1 && same_start().any(changes);
+            }
+            // The grant replaces only the first. The others do no harm beside all rights.
+            granted.perm_type != Type::Readwrite as i32 && same_start().skip(1).any(changes)
         };
         (is_valid && self.read(is_needed)).then(|| {
             let (key, range_end) = (key.clone(), range_end.clone());

@@ -41,6 +41,11 @@ pub fn verify(password: &str, stored: &[u8]) -> bool {
     bcrypt::verify(password, stored).unwrap_or(false)
 }
 
+/// Whether bcrypt takes a password for the empty one. It repeats the password and a zero byte.
+pub fn is_empty(password: &str) -> bool {
+    password.bytes().take(BYTES_MAX).all(|byte| byte == 0)
+}
+
 /// Encodes a password hash as base64, the form used in log entries.
 pub fn encode(hashed: &[u8]) -> String {
     BASE64.encode(hashed)

@@ -102,7 +102,8 @@ fn nothing_is_revoked_or_denied_unless_the_order_may_differ() {
         assert!(!may_disagree(Need::Keys(Right::Write, b"m", b"n")));
         assert_eq!(shared.auth().revocation_before(&grant("m", "o", 0)), None);
         assert_eq!(shared.auth().revocation_before(&grant("m", "n", 2)), None);
-        let is_revoked = shared.auth().revocation_before(&grant("m", "n", 0)).is_some();
+        // This permission is the first with its start key, so a grant replaces it.
+        let is_revoked = shared.auth().revocation_before(&grant("m", "", 0)).is_some();
         assert_eq!(is_revoked, may_disagree(inverted));
         is_revoked
     };
@@ -119,6 +120,26 @@ fn nothing_is_revoked_or_denied_unless_the_order_may_differ() {
     small[1].crash();
     compare_orders(&small);
     assert!(!is_careful(&small[0]));
+}
+
+#[test]
+fn a_grant_leaves_no_other_right_and_widens_without_a_revocation() {
+    for seed in 0..20 {
+        let ([mut member, _], mut rng) = (members(0), Rng::new(seed));
+        for _ in 0..8 {
+            let (end, rights) = (*rng.pick(&ENDS), *rng.pick(&[0, 1, 2]));
+            let grant = grant("m", end, rights);
+            if let Some(revoke) = member.shared().auth().revocation_before(&grant) {
+                assert_ne!(rights, 2);
+                member
+                    .apply(Request { auth_role_revoke_permission: Some(revoke), ..<_>::default() });
+            }
+            member.apply(Request { auth_role_grant_permission: Some(grant), ..<_>::default() });
+            let listed = permissions(&member).into_iter().filter(|it| it.1 == end).map(|it| it.2);
+            let listed = Vec::from_iter(listed);
+            assert!(listed == [rights] || rights == 2 && listed.contains(&2), "{listed:?}");
+        }
+    }
 }
 
 #[test]

@@ -49,7 +49,10 @@ impl Authenticator {
         let hashed = self.passwords.hash(clear).await.map_err(|it| unusable(it.to_string()))?;
         let hashed = password::encode(&hashed);
         while !was_on() {
-            self.check_enable(core).map_err(|error| failed(error.to_string()))?;
+            // Such a user keeps no password, whereas an empty password is replaced.
+            if core.store.auth().read(|auth| !auth.is_enabled() && auth.lacks_password(ROOT)) {
+                self.check_root_certificate(core).map_err(|error| failed(error.to_string()))?;
+            }
             if let Err(error) = enable(core, &hashed).await
                 && !was_on()
             {

@@ -25,9 +25,9 @@ const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 const TOKEN_LETTERS: usize = 16;
 
 /// The error when enabling authentication would lock everybody out. etcd has no such check.
-const ROOT_LOCKED_OUT: &str = "etcdserver: root user has no password, and certificates do not log \
-                               in without --client-cert-auth; set a password for root before \
-                               enabling authentication";
+const ROOT_LOCKED_OUT: &str = "etcdserver: root user has no password or an empty one, and \
+    certificates do not log in without --client-cert-auth; set a password for root before enabling \
+    authentication";
 
 /// Generates the random part of a simple token.
 fn random_letters() -> String {
@@ -73,14 +73,23 @@ impl Authenticator {
     }
 
     /// Refuses to enable authentication if root would be unable to log in.
-    pub(crate) fn check_enable(&self, core: &Core) -> Result<(), Rejected> {
-        let is_locked_out = |auth: &Auth| !auth.is_enabled() && auth.lacks_password(ROOT);
+    pub(crate) async fn check_enable(&self, core: &Core) -> Result<(), Rejected> {
+        let stored = core.store.auth().read(|it| it.hash_of(ROOT).filter(|_| !it.is_enabled()));
+        match stored {
+            Some(stored) if self.passwords.is_unset(stored.clone()).await? => {
+                self.check_root_certificate(core)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a certificate can name an administrator, for a root without a password.
+    pub(super) fn check_root_certificate(&self, core: &Core) -> Result<(), Rejected> {
         let has_root_uri = |auth: &Auth| {
             let uris = auth.users().into_iter().filter(|user| net::tls::is_user_uri(user));
             uris.flat_map(|user| auth.roles_of(&user).unwrap_or_default()).any(|role| role == ROOT)
         };
         let reason = match self.certificate_user {
-            _ if !core.store.auth().read(is_locked_out) => return Ok(()),
             None => ROOT_LOCKED_OUT,
             Some(CertificateUser::Uri) if !core.store.auth().read(has_root_uri) => NO_ROOT_URI,
             Some(_) => return Ok(()),

@@ -129,7 +129,7 @@ impl Authenticator {
         Ok(String::from_utf8_lossy(&hashed).into_owned())
     }
 
-    /// Whether a password matches the stored hash.
+    /// Whether a password logs in as the user with the stored hash.
     pub(crate) async fn is_password(&self, clear: String, stored: Bytes) -> bool {
         self.passwords.check(clear, stored).await.unwrap_or(false)
     }

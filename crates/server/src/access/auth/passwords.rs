@@ -10,6 +10,7 @@
 //!    so that its logins do not delay other users.
 //! 2. The result of a check is cached while the stored hash stays the same, so clients that log in
 //!    again after a leader change do not wait.
+//! 3. The empty password is wrong for every user.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -94,8 +95,17 @@ impl Passwords {
         hashed.map_err(|_| Rejected::Stopped)?.ok_or_else(|| unknown(TOO_LONG))
     }
 
-    /// Whether a password matches the stored hash.
+    /// Whether a password logs in as the user with the stored hash.
     pub(super) async fn check(&self, clear: String, stored: Bytes) -> Result<bool, Rejected> {
+        Ok(!password::is_empty(&clear) && self.matches(clear, stored).await?)
+    }
+
+    /// Whether the stored hash stands for no password, or for the empty one.
+    pub(super) async fn is_unset(&self, stored: Bytes) -> Result<bool, Rejected> {
+        Ok(stored.is_empty() || self.matches(String::new(), stored).await?)
+    }
+
+    async fn matches(&self, clear: String, stored: Bytes) -> Result<bool, Rejected> {
         let digest =
             Sha256::new().chain_update(self.key).chain_update((stored.len() as u64).to_be_bytes());
         let fingerprint: Fingerprint =
@@ -161,6 +171,21 @@ mod tests {
         }
         assert_eq!(passwords.checked.lock().len(), 2);
         assert_eq!(passwords.hash("x".repeat(73)).await, Err(unknown(TOO_LONG)));
+    }
+
+    #[tokio::test]
+    async fn no_spelling_of_the_empty_password_logs_in() {
+        let passwords = Passwords::new(u64::from(password::COST_MIN));
+        let empty = passwords.hash(String::new()).await.unwrap();
+        for clear in [String::new(), "\0".to_owned(), "\0".repeat(password::BYTES_MAX) + "x"] {
+            assert!(password::verify(&clear, &empty), "bcrypt takes {clear:?} for empty");
+            assert_eq!(passwords.check(clear, empty.clone()).await, Ok(false));
+        }
+        let short = passwords.hash("\0a".to_owned()).await.unwrap();
+        assert_eq!(passwords.check("\0a".to_owned(), short.clone()).await, Ok(true));
+        for (stored, is_unset) in [(empty, true), (Bytes::new(), true), (short, false)] {
+            assert_eq!(passwords.is_unset(stored).await, Ok(is_unset));
+        }
     }
 
     #[tokio::test]

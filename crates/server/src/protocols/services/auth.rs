@@ -32,7 +32,7 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
     match call.method() {
         Method::AuthEnable => {
             let (permit, request) = call.open::<AuthEnableRequest>(message).await?;
-            permit.view(&request, |api| api.auth.check_enable(api)).await??;
+            permit.act(&request, |api| api.auth.check_enable(api)).await?;
             Ok(EncodedResponse::of(&permit.write(request).await?))
         }
         Method::AuthDisable => call.write::<AuthDisableRequest>(message).await,
@@ -78,7 +78,7 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
     }
 }
 
-/// Grants a permission. If the members could apply that differently, it is first revoked.
+/// Grants a permission. It is first revoked if old rights could remain on some member.
 async fn grant(
     permit: &Permit,
     request: AuthRoleGrantPermissionRequest,

@@ -128,7 +128,8 @@ impl Authority for Credentials<'_> {
             let is_permitted = is_open || !is_checked || user.as_ref().is_ok_and(is_allowed);
             let user = user.ok().flatten();
             let name = user.as_ref().map(|user| user.user.as_str().into()).unwrap_or_default();
-            let check = (!is_open).then(|| recheck(user, permission.clone()));
+            let has_password = self.header.is_some_and(|given| !given.is_empty());
+            let check = (!is_open).then(|| recheck(user, has_password, permission.clone()));
             (name, is_permitted.then_some(check).ok_or(Rejected::V2PermissionDenied))
         })
     }
@@ -162,13 +163,16 @@ fn credentials(header: &[u8]) -> Option<(String, String)> {
 }
 
 /// The check that an admitted user, or a guest, still has a permission. As in v3, a request does
-/// not pass to a new user of the same name.
-fn recheck(admitted: Option<User>, permission: Permission) -> V2Check {
+/// not pass to a new user of the same name, and ends with the password that it has presented.
+fn recheck(admitted: Option<User>, has_password: bool, permission: Permission) -> V2Check {
     Arc::new(move |api| {
         let tree: &V2 = api.store.v2();
         let current = admitted.as_ref().and_then(|it| user(tree, &it.user));
-        let is_same =
-            current.as_ref().map(|it| it.created) == admitted.as_ref().map(|it| it.created);
+        let is_same = admitted.as_ref().is_none_or(|old| {
+            current.as_ref().is_some_and(|new| {
+                new.created == old.created && (!has_password || new.password == old.password)
+            })
+        });
         !is_enabled(tree) || is_same && permits(tree, current.as_ref(), &permission)
     })
 }

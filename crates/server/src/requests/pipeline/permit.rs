@@ -44,6 +44,11 @@ impl Permit {
         Self { grant: self.grant.for_long_call(), ..self.clone() }
     }
 
+    /// Returns a permit with which a call that has ended can undo its own write.
+    pub(crate) fn for_cleanup(&self) -> Self {
+        Self { grant: self.grant.for_cleanup(), ..self.clone() }
+    }
+
     /// Reads from a state that is as new as the request's plan requires.
     pub(crate) async fn read<'a, T, E: From<Rejected>, F: Future<Output = Result<T, E>>>(
         &'a self,

@@ -6,7 +6,7 @@
 //! *Contract.* `client/v3/namespace` of etcd v3.7, except that locks and elections get the prefix
 //! too.
 
-use base::key::{End, prefix_end};
+use base::key::{End, KeyRange, prefix_end};
 use bytes::Bytes;
 use node::requests::Rejected;
 use proto::etcdserverpb::request_op::Request;
@@ -56,6 +56,11 @@ impl Namespace {
         if key.starts_with(&self.0) {
             *key = key.slice(self.0.len()..);
         }
+    }
+
+    /// Whether a range of stored keys includes a key with the prefix.
+    fn overlaps(&self, range: KeyRange<'_>) -> bool {
+        range.start.starts_with(&self.0) || range.contains(&self.0)
     }
 
     fn strip_prefixes<'a>(&self, rows: impl IntoIterator<Item = &'a mut KeyValue>) {
@@ -135,6 +140,9 @@ leave! { |response, namespace|
         response.keys.retain(|key| key.starts_with(&namespace.0));
         response.keys.iter_mut().for_each(|key| namespace.strip_prefix(key));
     },
+    // Permissions keep the prefix, because a grant names the stored keys.
+    pb::AuthRoleGetResponse =>
+        response.perm.retain(|it| namespace.overlaps(KeyRange::new(&it.key, &it.range_end))),
     lock::LockResponse => namespace.strip_prefix(&mut response.key),
     election::CampaignResponse => if let Some(leader) = &mut response.leader {
         namespace.strip_prefix(&mut leader.name);
@@ -144,6 +152,7 @@ leave! { |response, namespace|
 }
 
 impl NamespacedRequest for pb::LeaseTimeToLiveRequest {}
+impl NamespacedRequest for pb::AuthRoleGetRequest {}
 impl NamespacedResponse for lock::UnlockResponse {}
 impl NamespacedResponse for election::ProclaimResponse {}
 impl NamespacedResponse for election::ResignResponse {}

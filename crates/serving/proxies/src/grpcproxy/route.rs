@@ -24,7 +24,7 @@ pub(super) enum Rare {
     Namespaced(Translation),
     /// Forwarded without regard to the namespace.
     Unchanged,
-    /// Forwarded unless there is a namespace. Clients then fall back to etcd's methods.
+    /// Forwarded unless there is a namespace.
     WithoutNamespace,
 }
 
@@ -54,7 +54,14 @@ pub(super) const fn route(method: Method) -> Route {
         M::Proclaim => Namespaced(T::of::<election::ProclaimRequest, election::ProclaimResponse>()),
         M::Leader => Namespaced(T::of::<election::LeaderRequest, election::LeaderResponse>()),
         M::Resign => Namespaced(T::of::<election::ResignRequest, election::ResignResponse>()),
-        M::List | M::Usage | M::Find | M::History | M::Top => Rare::WithoutNamespace,
+        M::RoleGet => Namespaced(T::of::<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>()),
+        // Clients fall back to etcd's methods. The log lines in an overview can name any key.
+        M::List | M::Usage | M::Find | M::History | M::Top | M::Overview => Rare::WithoutNamespace,
+        // A snapshot has all keys, and the leader sends one to a member's peer URL. The hashes of
+        // two revisions confirm a guess at the value that was written between them.
+        M::Snapshot | M::MemberAdd | M::MemberUpdate | M::Hash | M::HashKv => {
+            Rare::WithoutNamespace
+        }
         // These methods carry no keys.
         M::LeaseGrant
         | M::LeaseRevoke
@@ -62,20 +69,14 @@ pub(super) const fn route(method: Method) -> Route {
         | M::HealthCheck
         | M::HealthList
         | M::HealthWatch => Rare::Unchanged,
-        // These methods administer the whole cluster and ignore the namespace, as in etcd: a
-        // snapshot contains all keys, and role permissions name keys as the members store them.
+        // These methods administer the whole cluster, as in etcd, but return no keys. Permissions
+        // name keys as the members store them.
         M::Compact
-        | M::MemberAdd
         | M::MemberRemove
-        | M::MemberUpdate
         | M::MemberPromote
         | M::Alarm
         | M::Status
-        | M::Overview
         | M::Defragment
-        | M::Hash
-        | M::HashKv
-        | M::Snapshot
         | M::MoveLeader
         | M::Downgrade
         | M::AuthEnable
@@ -90,7 +91,6 @@ pub(super) const fn route(method: Method) -> Route {
         | M::UserGrantRole
         | M::UserRevokeRole
         | M::RoleAdd
-        | M::RoleGet
         | M::RoleList
         | M::RoleDelete
         | M::RoleGrantPermission

@@ -148,7 +148,8 @@ fn rare(
             Rare::MemberList => cluster::list(proxy, call).await,
             Rare::Namespaced(kind) => forward::namespaced(proxy, call, kind).await,
             Rare::WithoutNamespace if !proxy.namespace.is_none() => {
-                let text = "this method is not available through a proxy with --namespace";
+                let text = "this method is not available through a proxy with --namespace, \
+                            because it covers all keys; connect to a member";
                 Err(Status::new(Code::Unimplemented, text))
             }
             Rare::Unchanged | Rare::WithoutNamespace => forward::passthrough(proxy, call).await,

@@ -27,7 +27,7 @@ pub enum Credentials {
     Simple(&'static str, u64, String),
     /// A user's JWT.
     Signed(&'static str, u64),
-    /// A user's call that is still running.
+    /// A user's call that began with a token, and is still running.
     Running(&'static str, u64),
 }
 
@@ -76,13 +76,14 @@ fn permits(rights: &Rights, access: &Access) -> bool {
         Credentials::None | Credentials::Guessed(_) => return false,
         Credentials::Simple(_, at, _) if at < rights.disabled_at => return false,
         Credentials::Certificate(user) => (user, false),
-        Credentials::Running(user, at) => (user, has_later(&rights.additions, user, at)),
-        Credentials::Simple(user, at, _) | Credentials::Signed(user, at) => {
-            (user, has_later(&rights.additions, user, at) || has_later(&rights.passwords, user, at))
+        Credentials::Simple(user, at, _)
+        | Credentials::Signed(user, at)
+        | Credentials::Running(user, at) => {
+            let is_replaced = has_later(&rights.additions, user, at);
+            (user, !rights.has_user(user) || is_replaced || has_later(&rights.passwords, user, at))
         }
     };
-    // A name without a user has no permissions that a revocation could protect.
-    !(is_revoked && rights.has_user(user))
+    !is_revoked
         && (!access.needs_root || rights.is_root(user))
         && access.named.keys.iter().all(|(right, key, end)| rights.may(user, *right, key, end))
 }

@@ -30,7 +30,7 @@ pub(crate) fn verify(member: &Member, credentials: &Credentials) -> Principal {
             Principal::of_token(&member.shared(), token, member.now(), &|| member.status().applied)
         }
         Credentials::Signed(user, at) => Principal::Signed((*user).into(), *at),
-        Credentials::Running(user, at) => Principal::User((*user).into(), *at),
+        Credentials::Running(user, at) => Principal::Running((*user).into(), *at),
     }
 }
 

@@ -114,7 +114,16 @@ fn tokens(seed: u64) -> Report {
                 settle(world)?;
             }
             let renews = allows(world, member, &signed, &pb::LeaseKeepAliveRequest { id: LEASE });
-            ensure(renews, || "the old JWT cannot renew a lease".to_owned())?;
+            // Only the log tells a new user from a new password.
+            match (revocation, source) {
+                (Revocation::Password, _) => {
+                    ensure(renews, || "the old JWT cannot renew a lease".to_owned())?;
+                }
+                (_, Source::Log) => {
+                    ensure(!renews, || "the JWT of a deleted user renews a lease".to_owned())?;
+                }
+                _ => {}
+            }
             for call in try_all(world, member, &[simple, signed]) {
                 world.outcome_of(call)?;
             }
@@ -201,8 +210,8 @@ fn disabled(seed: u64) -> Report {
 }
 
 fn stalled(seed: u64) -> Report {
-    let variants =
-        [(Revocation::NewUser, false), (Revocation::Role, false), (Revocation::Role, true)];
+    use Revocation::{NewUser, Password, Role};
+    let variants = [(NewUser, false), (Role, false), (Role, true), (Password, false)];
     each(
         seed,
         variants,

@@ -7,6 +7,8 @@
 
 mod principal;
 
+use std::sync::Arc;
+
 use base::mutant::{Mutant, is_on};
 use proto::etcdserverpb::RequestHeader;
 use store::auth::{Identity, Need, ROOT};
@@ -89,11 +91,23 @@ impl Grant {
         }
     }
 
-    /// Binds a streaming or waiting call to its user, because it outlives its token, as in etcd.
-    /// Each step of that call needs a new decision.
+    /// Binds a streaming or waiting call to its user and password, because it outlives its token,
+    /// as in etcd. Each step of that call needs a new decision.
     pub fn for_long_call(&self) -> Self {
+        match self.principal {
+            Principal::User(..) => self.bound(Principal::User),
+            _ => self.bound(Principal::Running),
+        }
+    }
+
+    /// Binds a call to its user alone, so that it can undo its own write after a new password.
+    pub fn for_cleanup(&self) -> Self {
+        self.bound(Principal::User)
+    }
+
+    fn bound(&self, principal: fn(Arc<str>, u64) -> Principal) -> Self {
         let user = self.principal.user().cloned();
-        let principal = user.map(|user| Principal::User(user, self.revision)).unwrap_or_default();
+        let principal = user.map(|user| principal(user, self.revision)).unwrap_or_default();
         Self { principal, revision: self.revision, changes: None }
     }
 
@@ -173,7 +187,9 @@ pub fn decide(
             Decision::Allow(grant)
         }
         (Err(_), _) if is_unknown => Decision::AskPeers,
-        (Err(reason @ Rejected::InvalidAuthToken), _) if !is_unapplied => {
+        (Err(reason @ (Rejected::InvalidAuthToken | Rejected::PasswordChanged)), _)
+            if !is_unapplied =>
+        {
             Decision::Deny(reason, None)
         }
         (_, None) => Decision::CatchUp,

@@ -28,7 +28,9 @@ pub enum Principal {
     Token(Arc<str>, u64),
     /// A JWT, which ends with its user's password. It acts at its own revision, as in etcd.
     Signed(Arc<str>, u64),
-    /// A certificate or a running call, which ends when its user is replaced.
+    /// A running call that began with a token. It outlives the token, but not the password.
+    Running(Arc<str>, u64),
+    /// A certificate, which needs no password. Its call ends when its user is replaced.
     User(Arc<str>, u64),
 }
 
@@ -64,7 +66,10 @@ impl Principal {
     pub fn user(&self) -> Option<&Arc<str>> {
         match self {
             Self::Anonymous | Self::Invalid | Self::Unapplied | Self::Unknown => None,
-            Self::Token(user, _) | Self::Signed(user, _) | Self::User(user, _) => Some(user),
+            Self::Token(user, _)
+            | Self::Signed(user, _)
+            | Self::Running(user, _)
+            | Self::User(user, _) => Some(user),
         }
     }
 
@@ -74,10 +79,12 @@ impl Principal {
             Self::Anonymous => false,
             Self::Invalid | Self::Unapplied | Self::Unknown => true,
             Self::Signed(..) if is_on(Mutant::TokenOutlivesPassword) => false,
-            Self::User(..) if is_on(Mutant::CallPassesToNewUser) => false,
-            Self::Token(user, at) => auth.since(user).is_none_or(|since| since.password > *at),
-            // As in etcd, these may name a user who does not exist, and who has no permissions.
-            Self::Signed(user, at) => auth.since(user).is_some_and(|since| since.password > *at),
+            Self::Running(..) | Self::User(..) if is_on(Mutant::CallPassesToNewUser) => false,
+            Self::Token(user, at) | Self::Signed(user, at) => {
+                auth.since(user).is_none_or(|since| since.password > *at)
+            }
+            // These may name a user who does not exist, and who has no permissions.
+            Self::Running(user, at) => auth.since(user).is_some_and(|since| since.password > *at),
             Self::User(user, at) => auth.since(user).is_some_and(|since| since.user > *at),
         }
     }
@@ -85,13 +92,20 @@ impl Principal {
     /// The name and the revision by which etcd's rules judge a request of this principal.
     pub fn identity(&self, auth: &Auth, request: &dyn Request) -> Result<Identity<'_>, Rejected> {
         match (self, self.has_ended(auth)) {
-            (Self::Signed(..), true) if !request.accepts_earlier_password() => {
+            // A JWT from another issuer may be current and name no user. A login would not help.
+            (Self::Signed(_, at), true) if *at >= auth.revision() => {
+                Err(Rejected::PermissionDenied)
+            }
+            (Self::Signed(user, at), true)
+                if !request.accepts_earlier_password() || auth.is_deleted(user, *at) =>
+            {
                 Err(Rejected::AuthOldRevision)
             }
             (Self::Signed(user, at), _) => Ok(Identity { user, revision: *at }),
-            (Self::Token(user, _) | Self::User(user, _), false) => {
+            (Self::Token(user, _) | Self::Running(user, _) | Self::User(user, _), false) => {
                 Ok(Identity { user, revision: auth.revision() })
             }
+            (Self::Running(..), true) => Err(Rejected::PasswordChanged),
             (Self::Anonymous, _) => Ok(Identity::default()),
             _ => Err(Rejected::InvalidAuthToken),
         }

@@ -44,11 +44,13 @@ fn refused(text: &'static str) -> Status {
 }
 
 /// Replaces the code of an inner request's error with `Unknown`, and keeps the text. Deadlines and
-/// cancellations keep their code. So does a shutdown, so that the client can try another member.
+/// cancellations keep their code. So do a shutdown and a new password, so that the client calls
+/// again.
 pub(crate) fn without_inner_code(inside: Status) -> Status {
     match inside.code {
         Code::Canceled | Code::DeadlineExceeded => inside,
         Code::Unavailable if inside == Rejected::Stopped.into() => inside,
+        Code::Unavailable if inside == Rejected::PasswordChanged.into() => inside,
         _ => Status { code: Code::Unknown, ..inside },
     }
 }

@@ -60,7 +60,7 @@ impl Predecessor {
 }
 
 /// Looks up one key in a view, without its value.
-fn get(api: &Api, view: &View, key: &Bytes) -> Result<Option<KeyValue>, Status> {
+pub(super) fn get(api: &Api, view: &View, key: &Bytes) -> Result<Option<KeyValue>, Status> {
     read_one(api, view, &lookup(key))
 }
 
@@ -174,7 +174,7 @@ impl Drop for KeyGuard<'_> {
         };
         // Without a runtime the process is exiting. The key is then deleted when its lease expires.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let leaving = abandon(self.permit.clone(), request);
+            let leaving = abandon(self.permit.for_cleanup(), request);
             let delays_stop = self.delays_stop.clone();
             runtime.spawn(async move {
                 leaving.await;

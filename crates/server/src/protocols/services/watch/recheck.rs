@@ -3,13 +3,13 @@
 //! *Invariants.* 1. An event is sent only after a check of permissions that is at least as recent
 //! as the event. 2. If the stream has a user, its permitted watchers are not affected. A stream
 //! that was opened before `auth enable` has no user, so all its watchers end, and the client must
-//! log in to resume them.
+//! log in to resume them. The same holds for a stream from before its user's new password.
 
 use std::time::Duration;
 
 use grpc::Status;
-use node::requests::Code;
 use node::requests::watch::{Access, Expulsion, Notify, WatchStream};
+use node::requests::{Code, Rejected};
 use tokio::task::consume_budget;
 use tokio::time::timeout;
 
@@ -17,9 +17,9 @@ use super::Watch;
 use super::requests::refusal;
 use crate::requests::api::Api;
 
-/// If tokens are JWTs, clients are told to log in after `auth enable` only when users and roles
-/// have not changed for this long, or after [`SETUP_WAIT_MAX`]. Each further change would
-/// invalidate their new JWTs. Simple tokens survive such changes, so there is no wait for them.
+/// If tokens are JWTs, clients are told to log in only when users and roles have not changed for
+/// this long, or after [`SETUP_WAIT_MAX`]. Each further change would invalidate their new JWTs.
+/// Simple tokens survive such changes, so there is no wait for them.
 const SETUP_PAUSE: Duration = Duration::from_secs(2);
 const SETUP_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -27,12 +27,19 @@ const SETUP_WAIT_MAX: Duration = Duration::from_secs(30);
 /// must be closed.
 pub(super) async fn recheck(watch: &mut Watch<'_>) -> Result<(), Status> {
     let Watch { stream, requests, session, .. } = watch;
-    let needs_login = requests.owner.permit.user_name().is_empty();
+    let is_anonymous = requests.owner.permit.user_name().is_empty();
     let rejected = requests.owner.denials(session.watched()).await;
-    let Some(first_reason) = rejected.values().next() else { return Ok(()) };
+    // The password may have changed while the watchers were checked.
+    let new_password = rejected.values().find(|reason| **reason == Rejected::PasswordChanged);
+    let Some(first_reason) = new_password.or(rejected.values().next()) else { return Ok(()) };
 
+    let needs_login = is_anonymous || new_password.is_some();
     let are_all_rejected = rejected.len() == session.watchers();
-    let expulsion = Expulsion::choose(stream.call.is_go_client(), needs_login, are_all_rejected);
+    let expulsion = match new_password {
+        // Every client library resumes after `Unavailable`, or reports the error.
+        Some(_) => Expulsion::CloseStream,
+        None => Expulsion::choose(stream.call.is_go_client(), needs_login, are_all_rejected),
+    };
     if needs_login || expulsion == Expulsion::CloseStream {
         // All watchers end. An idle one must not be resumed at a revision that is compacted.
         session.notify_all(Notify::Always);

@@ -53,6 +53,12 @@ pub(super) async fn forward(
             Expulsion::CloseStream => return watcher.end_stream(watch_again(reason)),
         }
     }
+    // The watch could not be resumed with its token, as after a new password. `Unavailable` makes
+    // clients log in again and resume their watches.
+    if response.created && is_token_error(&response.cancel_reason) {
+        let text = "the auth token of the watch has expired; log in again";
+        return watcher.end_stream(Status::new(Code::Unavailable, text));
+    }
     // The client already got its `created` response, even if this one answers a resumed watch.
     response.created = false;
     // `send` fails only if the client has disconnected.
@@ -78,6 +84,11 @@ pub(super) async fn close_for_login(
 /// Returns the error message if a response rejects its watcher with a gRPC status.
 fn rejection(response: &WatchResponse) -> Option<&str> {
     response.cancel_reason.split_once(" desc = ").map(|(_code, message)| message)
+}
+
+/// Whether a watch was rejected because its auth token is unknown or expired.
+fn is_token_error(reason: &str) -> bool {
+    rpc::status::OUTDATED_TOKEN.iter().any(|text| reason.contains(text))
 }
 
 /// Counts a watcher as rejected. Returns whether all watchers of its client are rejected in time.

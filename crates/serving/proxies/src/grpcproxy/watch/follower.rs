@@ -156,11 +156,6 @@ impl Follower {
         loop {
             if self.open.is_none() {
                 let created = self.open(Purpose::Resume).await?;
-                if created.canceled && is_token_error(&created.cancel_reason) {
-                    // `Unavailable` makes clients log in again and resume their watches.
-                    let text = "the auth token of the watch has expired; log in again";
-                    return Err(Status::new(Code::Unavailable, text));
-                }
                 if created.canceled {
                     return Ok(Update::Ended(created));
                 }
@@ -315,11 +310,6 @@ fn is_over_limit(reason: &str) -> bool {
 /// Whether a member cannot admit any watch for now, as when its strict audit log is stuck.
 fn is_outage(reason: &str) -> bool {
     reason.starts_with("rpc error: code = Unavailable")
-}
-
-/// Whether a watch was rejected because its auth token is unknown or expired.
-fn is_token_error(reason: &str) -> bool {
-    rpc::status::OUTDATED_TOKEN.iter().any(|text| reason.contains(text))
 }
 
 /// Whether an error is permanent, so that a retry would fail in the same way.
