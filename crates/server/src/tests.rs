@@ -63,29 +63,37 @@ impl Wake for Pause {
     }
 }
 
+/// Runs `act` while no entry is applied.
+pub(crate) fn with_paused_apply<T>(api: &Api, act: impl FnOnce() -> T) -> T {
+    let pause = Arc::new(Pause(Barrier::new(2)));
+    let waker = Waker::from(Arc::clone(&pause));
+    // The apply thread pauses in the waker of a put, after it has answered the last proposal.
+    // A put that is answered during its first poll calls no waker, so it is repeated.
+    let _trigger = loop {
+        let mut trigger = Box::pin(tokio::task::unconstrained(apply(api, put("pause"))));
+        if trigger.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
+            break trigger;
+        }
+    };
+    pause.0.wait();
+    let result = act();
+    pause.0.wait();
+    result
+}
+
 /// Lets a new role overtake each proposal of `request`. Returns the result and the number of
 /// proposals.
 pub(crate) async fn while_roles_change<T>(
     api: &Api,
     request: impl Future<Output = T>,
 ) -> (T, usize) {
-    let pause = Arc::new(Pause(Barrier::new(2)));
-    let waker = Waker::from(Arc::clone(&pause));
     let mut request = pin!(request);
     for proposals in 0..1_000 {
-        // The apply thread pauses in the waker of a put, after it has answered the last proposal.
-        // A put that is answered during its first poll calls no waker, so it is repeated.
-        let _trigger = loop {
-            let mut trigger = Box::pin(tokio::task::unconstrained(apply(api, put("pause"))));
-            if trigger.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
-                break trigger;
-            }
-        };
-        pause.0.wait();
         let mut change = pin!(apply(api, AuthRoleAddRequest { name: proposals.to_string() }));
-        assert!(poll_once(change.as_mut()).is_pending());
-        let polled = poll_once(request.as_mut());
-        pause.0.wait();
+        let polled = with_paused_apply(api, || {
+            assert!(poll_once(change.as_mut()).is_pending());
+            poll_once(request.as_mut())
+        });
         change.await;
         if let Poll::Ready(result) = polled {
             return (result, proposals);

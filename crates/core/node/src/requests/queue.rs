@@ -10,6 +10,7 @@
 //! 1. Each call writes its key, and a call that gives up deletes only the version that it wrote.
 //! 2. A call succeeds only if its key has the create revision with which it waited, and only on a
 //!    version that it wrote itself.
+//! 3. A release deletes only the creation of the key that it has read.
 //!
 //! *Absent.* Proposing, waiting and permissions.
 //!
@@ -116,6 +117,13 @@ impl Queue {
 /// Selects one key, without its value.
 pub fn lookup(key: &Bytes) -> RangeRequest {
     RangeRequest { key: key.clone(), serializable: true, keys_only: true, ..<_>::default() }
+}
+
+/// Releases a lock by deleting the key that a linearizable [`lookup`] has found. If the request is
+/// applied late, it spares the key of a later hold.
+pub fn release(KeyValue { key, create_revision, .. }: KeyValue) -> TxnRequest {
+    let created = equal(&key, CompareTarget::Create, TargetUnion::CreateRevision(create_revision));
+    only_if(created, Request::RequestDeleteRange(DeleteRangeRequest { key, ..<_>::default() }))
 }
 
 fn equal(key: &Bytes, target: CompareTarget, operand: TargetUnion) -> Compare {

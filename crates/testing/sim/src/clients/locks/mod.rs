@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use base::{LeaseId, Moment};
 use node::LeaseRequest;
-use node::requests::queue::{OwnKey, Queue};
+use node::requests::queue::{self, OwnKey, Queue};
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
+use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest};
 use store::Response;
 
 use super::{Event, OperationId};
@@ -70,6 +70,7 @@ enum State {
     Locking(ClientId, Moment),
     /// The client believes that it holds the lock; the number is the hold's place in the history.
     Holding(OwnKey, usize, Option<OperationId>),
+    /// One of the two steps of `Unlock`: the read of the key, or its deletion.
     Unlocking(OperationId),
     Revoking(OperationId),
 }
@@ -152,11 +153,17 @@ impl World {
                 }
                 self.use_lock(id, key, hold)
             }
-            State::Unlocking(call) if self.response_to(call).is_some() => State::Idle,
-            State::Unlocking(_) => {
-                let revoke = LeaseRevokeRequest { id: locker.lease.take().unwrap_or_default() };
-                State::Revoking(self.call_any(id, Call::LeaseRevoke(revoke)))
-            }
+            State::Unlocking(call) => match self.response_to(call) {
+                Some(Response::Range(found)) if !found.kvs.is_empty() => {
+                    let release = Call::Txn(queue::release(found.kvs[0].clone()));
+                    State::Unlocking(self.call_any(id, release))
+                }
+                Some(_) => State::Idle,
+                None => {
+                    let revoke = LeaseRevokeRequest { id: locker.lease.take().unwrap_or_default() };
+                    State::Revoking(self.call_any(id, Call::LeaseRevoke(revoke)))
+                }
+            },
         }
     }
 
@@ -223,8 +230,8 @@ impl World {
     fn use_lock(&mut self, id: ClientId, own: OwnKey, hold: usize) -> State {
         if self.rng.one_in(3) {
             self.history.holds[hold].released = Some(self.now());
-            let unlock = DeleteRangeRequest { key: own.key, ..DeleteRangeRequest::default() };
-            return State::Unlocking(self.call_any(id, Call::DeleteRange(unlock)));
+            let read = RangeRequest { serializable: false, ..queue::lookup(&own.key) };
+            return State::Unlocking(self.call_any(id, Call::Range(read)));
         }
         let (key, value) = (fenced_key(&own.queue.prefix), own.created.to_string().into());
         let write = own.fenced(Request::RequestPut(PutRequest { key, value, ..<_>::default() }));
