@@ -25,7 +25,7 @@ func TestRecoveryFromOneSurvivor(t *testing.T) {
 	d.restore(".first", "--restore-from="+file)
 	d.servesRestored("last", seen)
 	d.restore(".second", "--restore-from=file://"+file, "--restore-bump-revision=2000000000")
-	d.serves("last", revision+2*margin)
+	d.serves("last", revision+3*margin) // the rescue has added one margin
 }
 
 // TestReplicaJoinsARestoredCluster has voters without --auto-join, whose IDs do not prove their token.

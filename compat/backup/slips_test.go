@@ -250,7 +250,7 @@ func slipsInARescue(d drill, a, b, c *harness.Member) {
 
 	d.t.Log("after --output-dir, c is left running, and b is not added")
 	d.restart(a)
-	d.serves("last", last, a)
+	d.serves("last", last+margin, a)
 	d.logs(c, otherCluster)
 	d.moveAside(".old", c)
 	d.foundsNothing(b)

@@ -83,15 +83,15 @@ func TestCtlShellCompletion(t *testing.T) {
 }
 
 // TestCtlSnapshotCommandsMatchEtcdctl35 compares `snapshot status` and `snapshot restore` with those of etcdctl 3.5.
+// It uses the link, under which a restore keeps the revision.
 func TestCtlSnapshotCommandsMatchEtcdctl35(t *testing.T) {
 	harness.Parallel(t)
-	tools := fixture.OwnTools(t)
 	older, err := harness.Etcd35()
 	if err != nil {
 		t.Fatal(err)
 	}
 	etcdctl := filepath.Join(filepath.Dir(older), "etcdctl")
-	both := []cli.Utl{{Tool: []string{etcdctl}}, {Tool: []string{tools.Ours, "ctl"}}}
+	both := []cli.Utl{{Tool: []string{etcdctl}}, {Tool: []string{fixture.LinkNamed(t, "etcdctl")}}}
 	source := filepath.Join(t.TempDir(), "s.db")
 	m, _ := cli.UtlSource(t, harness.Real35, source)
 	for i := range both {

@@ -33,7 +33,7 @@ func restoreOffline(t *testing.T, kind harness.Kind, file string, flags ...strin
 	tool := []string{tools.Etcdutl}
 	switch kind {
 	case harness.Ours:
-		tool = []string{tools.Ours, "utl"}
+		tool[0] = fixture.LinkNamed(t, "etcdutl")
 	case harness.Real35:
 		tool[0] = filepath.Join(filepath.Dir(orPanic(harness.Etcd35())), "etcdutl")
 	case harness.Real36:

@@ -138,13 +138,13 @@ func doctorSlowWatcher(d *doctorCase) {
 	d.allFind("slow-watchers", "1 of 1")
 }
 
-// restore starts each member from its own snapshot.
+// restore starts each member from its own snapshot, at that snapshot's revision.
 func (d *doctorCase) restore(files ...string) {
 	for i, m := range d.Members {
 		m.Kill()
 		m.Dir += ".restored"
 		d.quorate("utl", "snapshot", "restore", files[i], "--data-dir", m.Dir, "--name", m.Name,
-			"--initial-cluster", m.Initial, "--initial-advertise-peer-urls", m.PeerURL())
+			"--initial-cluster", m.Initial, "--initial-advertise-peer-urls", m.PeerURL(), "--bump-revision=0")
 	}
 	if d.kind == harness.Ours && files[0] != files[len(files)-1] {
 		foundWithEtcd(d.Cluster)

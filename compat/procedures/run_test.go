@@ -166,6 +166,9 @@ func (r *run) changeDirectory(m *machine, s step) error {
 		return replaceByCopy(m.Dir, r.machines[s.argument].backupDir())
 	}
 	words := slices.Concat(r.restoreTool(s.argument), []string{"snapshot", "restore", r.snapshot()}, r.identity(m))
+	if s.argument == "tested" {
+		words = append(words, "--bump-revision=0") // a procedure may restore its other machines with etcd's tools
+	}
 	return errors.Join(os.RemoveAll(m.Dir), command(words...))
 }
 

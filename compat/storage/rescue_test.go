@@ -208,7 +208,8 @@ func (d disaster) check(t *testing.T, test rescueCase) {
 	}
 	m := harness.NewMember(test.kind, t.TempDir())
 	harness.Cleanup(t, m)
-	report := cli.RunRescue(t, dirs, "--output-dir", m.Dir, "--name", m.Name,
+	// The checks below read the history.
+	report := cli.RunRescue(t, dirs, "--bump-revision=0", "--output-dir", m.Dir, "--name", m.Name,
 		"--initial-advertise-peer-urls", m.PeerURL())
 	if test.verify != nil {
 		test.verify(t, d, report)

@@ -13,6 +13,7 @@ import (
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
 	"quorate/compat/internal/observe"
 	"quorate/compat/internal/workload"
 )
@@ -38,7 +39,7 @@ func restorers(t *testing.T) []restorer {
 		return []string{filepath.Join(filepath.Dir(path), "etcdutl")}
 	}
 	return []restorer{
-		{"quorate utl", []string{tools.Ours, "utl"}, harness.Ours},
+		{"Quorate's etcdutl", []string{fixture.LinkNamed(t, "etcdutl")}, harness.Ours},
 		{"etcdutl 3.7", []string{tools.Etcdutl}, harness.Real},
 		{"etcdutl 3.6", bin(harness.Etcd36()), harness.Real36},
 		{"etcdutl 3.5", bin(harness.Etcd35()), harness.Real35},

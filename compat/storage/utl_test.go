@@ -49,13 +49,13 @@ func utlInputs(t *testing.T) string {
 	return dir
 }
 
-// TestUtlOutputMatchesEtcdutl runs the same command lines with etcdutl and with `quorate utl`, on copies of the same
-// files, and compares the output and the resulting files.
+// TestUtlOutputMatchesEtcdutl runs the same command lines with etcdutl and with Quorate's link of that name, on copies
+// of the same files, and compares the output and the resulting files.
 func TestUtlOutputMatchesEtcdutl(t *testing.T) {
 	harness.Parallel(t)
 	tools := fixture.OwnTools(t)
 	inputs := utlInputs(t)
-	both := []cli.Utl{{Tool: []string{tools.Etcdutl}}, {Tool: []string{tools.Ours, "utl"}}}
+	both := []cli.Utl{{Tool: []string{tools.Etcdutl}}, {Tool: []string{fixture.LinkNamed(t, "etcdutl")}}}
 	for i := range both {
 		both[i].Dir = filepath.Join(t.TempDir(), "files")
 		fixture.CopyAll(t, inputs, both[i].Dir)
@@ -247,9 +247,53 @@ func TestUtlRestoresMixedCluster(t *testing.T) {
 			harness.Parallel(t)
 			file := filepath.Join(t.TempDir(), "snapshot.db")
 			_, before := cli.UtlSource(t, test.from, file)
-			both := []cli.Utl{{Tool: []string{tools.Ours, "utl"}}, {Tool: []string{tools.Etcdutl}}}
+			both := []cli.Utl{{Tool: []string{fixture.LinkNamed(t, "etcdutl")}}, {Tool: []string{tools.Etcdutl}}}
 			runRestored(t, restoredCluster(t, both, file, test.kinds, test.bump), before, test.bump)
 		})
+	}
+}
+
+// TestRestoreRaisesTheRevision checks which bump each tool applies, and that etcdutl gives the same revision with the
+// flags that the output names.
+func TestRestoreRaisesTheRevision(t *testing.T) {
+	harness.Parallel(t)
+	tools, file := fixture.OwnTools(t), filepath.Join(t.TempDir(), "snapshot.db")
+	_, before := cli.UtlSource(t, harness.Ours, file)
+	const margin, advised = 1_000_000_000, "--bump-revision 1000000000 --mark-compacted"
+	for _, test := range []struct {
+		tool, flags string
+		bump        int64
+		isReported  bool
+	}{
+		{tools.Ours + " utl", "", margin, true},
+		{tools.Ours + " ctl", "--endpoints=127.0.0.1:1", margin, true},
+		{tools.Etcdutl, advised, margin, false},
+		{tools.Ours + " utl", "--bump-revision=7", 7, false},
+		{tools.Ours + " ctl", "--bump-revision=0", 0, false},
+		{fixture.LinkNamed(t, "etcdutl"), "", 0, false},
+		{fixture.LinkNamed(t, "etcdctl"), "", 0, false},
+	} {
+		m := harness.Prepare(t, harness.Ours)
+		u := cli.Utl{Tool: strings.Fields(test.tool), Dir: t.TempDir()}
+		_, notes, code := u.Run(append([]string{"snapshot", "restore", file, "--data-dir", m.Dir, "--name", m.Name,
+			"--initial-cluster", m.Name + "=" + m.PeerURL(), "--initial-advertise-peer-urls", m.PeerURL()}, strings.Fields(test.flags)...)...)
+		if code != 0 || expect.ContainsAll(notes, []string{"is raised by", "same tool", advised}) != test.isReported {
+			t.Fatalf("%+v: exit %d\n%s", test, code, notes)
+		}
+		harness.MustStart(t, m)
+		client := fixture.Client(t, m)
+		_, err := client.Get(t.Context(), "big", clientv3.WithRev(before.Header.Revision))
+		revision := fixture.MustGet(t, client, "big").Header.Revision
+		if revision != before.Header.Revision+test.bump || (err != nil) != (test.bump > 0) {
+			t.Errorf("%+v: the revision is %d after %d, and an old read gives %v", test, revision, before.Header.Revision, err)
+		}
+		m.Kill()
+	}
+
+	u := cli.Utl{Tool: []string{tools.Ours, "ctl"}, Dir: t.TempDir()}
+	_, notes, code := u.Run("snapshot", "restore", file, "--endpoints=127.0.0.1:1")
+	if left, _ := os.ReadDir(u.Dir); code != 128 || !strings.Contains(notes, "--data-dir") || len(left) > 0 {
+		t.Errorf("a restore into a running cluster: exit %d, %v\n%s", code, left, notes)
 	}
 }
 

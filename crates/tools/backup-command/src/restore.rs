@@ -95,14 +95,7 @@ fn run(call: &Call) -> Outcome {
 
 /// Reads `--bump-revision`; `None` if it is omitted.
 fn read_bump(values: &Values) -> Outcome<Option<u64>> {
-    let bump = values.changed(BUMP_REVISION.name).then(|| values.uint(BUMP_REVISION.name));
-    if values.changed(MARK_COMPACTED.name) && values.bool(MARK_COMPACTED.name) == (bump == Some(0))
-    {
-        return Err(bad_args(
-            "the history is compacted exactly if the revision is bumped; omit --mark-compacted, \
-             and pass --bump-revision 0 to keep both",
-        ));
-    }
+    let bump = bump::given(values)?;
     if bump::add(Revision(0), bump.unwrap_or_default()).is_err() {
         return Err(bad_args(
             "--bump-revision is too large: it leaves no room for later revisions; omit it, or pass \

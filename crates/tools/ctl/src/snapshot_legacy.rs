@@ -3,12 +3,12 @@
 //! For these commands etcdctl 3.7 prints help and exits with 0, which an old script would mistake
 //! for a successful restore. Here they still work, and print a deprecation notice.
 //!
-//! *Absent.* The flags and the key counting that etcdutl has added since.
+//! *Absent.* The key counting that etcdutl has added since, and its flags apart from the bump.
 //!
 //! *Contract.* stdout and exit codes of etcdctl v3.4 and v3.5, and the deprecation notice of v3.5.
 
 use cli::command::{Arg, Call, Command};
-use cli::failure::Outcome;
+use cli::failure::{Outcome, bad_args};
 use utl::legacy;
 
 use super::global;
@@ -30,14 +30,15 @@ pub(crate) static RESTORE: Command = Command {
     short: "Deprecated: use \"{utl} snapshot restore\"",
     long: "Create a data directory from a snapshot file.\n\n\
            This command remains for old scripts. Use \"{utl} snapshot restore\" instead,\n\
-           which can also raise the revision.",
+           whose help explains when the revision is raised.",
     flags: &legacy::RESTORE_FLAGS,
     run: Some(|call| Box::pin(restore(call))),
     ..Command::EMPTY
 };
 
 fn report_deprecated(name: &str) {
-    cli::output::report(format!("Deprecated: Use `etcdutl snapshot {name}` instead.\n"));
+    let utl = if cli::tool::is_etcd_link() { "etcdutl" } else { "quorate utl" };
+    cli::output::report(format!("Deprecated: Use `{utl} snapshot {name}` instead.\n"));
 }
 
 /// Builds the equivalent etcdutl command line, passing on each of `flags` that was given.
@@ -58,6 +59,13 @@ fn status(call: &mut Call) -> Outcome {
 }
 
 async fn restore(call: &mut Call) -> Outcome {
+    // `ETCDCTL_ENDPOINTS` is set for all commands, so only the flag shows what the user expects.
+    if call.values.changed("endpoints") && call.values.text("data-dir").is_empty() {
+        return Err(bad_args(
+            "snapshot restore does not change the cluster at --endpoints; it creates a local \
+             directory for a new member, so name that with --data-dir",
+        ));
+    }
     global::take_environment(call)?;
     report_deprecated("restore");
     let flags: Vec<&str> = RESTORE.flags.iter().map(|flag| flag.name).collect();

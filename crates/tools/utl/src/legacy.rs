@@ -11,8 +11,8 @@ use cli::tool;
 use crate::ROOT;
 use crate::snapshot::{describe, restore};
 
-/// The flags of `snapshot restore` in etcdctl 3.4, which are a subset of etcdutl's.
-pub static RESTORE_FLAGS: [Flag; 7] = [
+/// The flags of `snapshot restore` in etcdctl 3.4, and those of the bump. etcdutl has them all.
+pub static RESTORE_FLAGS: [Flag; 9] = [
     restore::DATA_DIR,
     restore::WAL_DIR,
     restore::INITIAL_CLUSTER,
@@ -20,6 +20,8 @@ pub static RESTORE_FLAGS: [Flag; 7] = [
     restore::PEER_URLS,
     restore::NAME,
     restore::SKIP_HASH_CHECK,
+    restore::BUMP_REVISION,
+    restore::MARK_COMPACTED,
 ];
 
 /// Runs a `snapshot status` command line and returns its output in the format of etcdctl 3.5: the

@@ -17,7 +17,7 @@ fn restored(dir: &Path) -> PathBuf {
     let file = snapshot(&database(&SimDisk::new(0), Path::new("/db")), dir);
     let data = dir.join("restored");
     let (file, to) = (file.to_str().unwrap(), data.to_str().unwrap());
-    call(&["snapshot", "restore", file, "--data-dir", to]).unwrap();
+    call(&["snapshot", "restore", file, "--data-dir", to, "--bump-revision=0"]).unwrap();
     data
 }
 

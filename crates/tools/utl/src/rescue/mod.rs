@@ -72,14 +72,14 @@ replayed on the data of the directories. The backup must belong to the same hist
 directories. It is restored into a file in --scratch-dir first, also in a dry run. The default
 timeline is that of the directories; the report names other timelines with writes that it lacks.
 
-Keys with their history, leases, alarms, users and roles are preserved. With --snapshot-file, the
+Keys, leases, alarms, users and roles are preserved. With --snapshot-file, the
 result is a snapshot: start all members with --restore-from and that file. With --output-dir, it
 is a cluster with a new ID, which the old members cannot join: start its member, then the others
 on empty data directories. With --auto-join, they join by themselves. Without it, each needs
 `etcdctl member add` and --initial-cluster-state existing, or they would found a second cluster.
 
-If writes may be lost and clients remember revisions, as Kubernetes does, add --bump-revision
-1000000000 --mark-compacted (see `{tool} snapshot restore --help`). --restore-from does so itself.
+The revision is raised by 1000000000, and the history is marked as compacted, because clients may
+remember the revisions of lost writes. --bump-revision 0 keeps the revision and the history.
 
 The old directories are never changed. The output formats are simple and json. Quorate only.";
 
@@ -141,10 +141,7 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
     if call.args.is_empty() {
         return Err(bad_args("rescue requires at least one data directory"));
     }
-    let bump = values.uint("bump-revision");
-    if (bump > 0) != values.bool("mark-compacted") {
-        return Err(bad_args("--bump-revision and --mark-compacted must be given together"));
-    }
+    let bump = bump::amount(values)?;
     let output = data_dir(values.text("output-dir"), values.text("wal-dir"));
     let file = snapshot_path(call)?;
     if output.root().as_os_str().is_empty() && file.is_none() && !dry {
@@ -431,7 +428,11 @@ impl Work<'_> {
         let directory = Directory::begin(output.root(), output.wal())?;
         let file = directory.snap().join("db");
         let (mut database, end) = self.build(&file)?;
-        let mut batch = self.cluster.batch(&database.view(), &file, self.bump)?;
+        let mut batch = self.cluster.batch(&database.view(), &file, 0)?;
+        let revision = bump::add(Revision(end.revision), self.bump)?;
+        if self.bump > 0 {
+            bump::write(&mut batch, revision);
+        }
         let voters = vec![self.cluster.own.get()];
         let row = ConfStateRow { voters, ..ConfStateRow::default() };
         let row = serde_json::to_vec(&row).map_err(fail)?;
@@ -441,8 +442,6 @@ impl Work<'_> {
         self.cluster.write_log(&directory)?;
         directory.write_parent(self.parent.clone())?;
         directory.publish()?;
-        // `Cluster::batch` has already rejected a bump that would overflow.
-        let bumped = end.revision.saturating_add_unsigned(self.bump);
-        Ok((end, bumped))
+        Ok((end, revision.0))
     }
 }

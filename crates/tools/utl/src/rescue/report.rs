@@ -229,6 +229,18 @@ impl Display for Report {
                  {cluster}, revision {revision}"
             )?;
         }
+        let written = self.saved.as_ref().map(|it| it.revision);
+        let written = written.or(self.made.as_ref().map(|it| it.revision));
+        if let Some((written, chosen)) = written.zip(self.chosen.as_ref())
+            && written > chosen.revision
+        {
+            writeln!(
+                out,
+                "  the revision is raised by {}, and the history is marked as compacted; \
+                 --bump-revision 0 keeps both",
+                written - chosen.revision
+            )?;
+        }
         Ok(())
     }
 }

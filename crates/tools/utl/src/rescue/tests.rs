@@ -245,10 +245,15 @@ impl Fixture {
         let expected = View::open(&Real, &expected, 1 << 20).unwrap();
         for bucket in [schema::KEY, schema::LEASE, schema::ALARM, schema::AUTH] {
             let rows = |view: &View| view.scan(bucket, &[]).map(Result::unwrap).collect::<Vec<_>>();
-            assert!(rows(&view) == rows(&expected), "bucket {}", bucket.escape_ascii());
+            let mut found = rows(&view);
+            if bucket == schema::KEY {
+                assert!(found.pop().unwrap().1.is_empty(), "the last row marks the bump");
+            }
+            assert!(found == rows(&expected), "bucket {}", bucket.escape_ascii());
         }
         let keys = history(view.clone()).unwrap();
-        assert_eq!(keys.revision(), Revision(revision(index)));
+        let bumped = Revision(revision(index) + 1_000_000_000);
+        assert_eq!((keys.revision(), keys.compact_revision()), (bumped, bumped));
         assert_eq!(Store::consistent_index(&view).unwrap(), LogIndex(1));
         assert_eq!(view.scan(schema::MEMBERS, &[]).count(), 1);
     }
@@ -468,7 +473,7 @@ fn invalid_arguments_are_refused_in_one_line() {
         (vec![dir(&root.join("none"))], &[], "none: no such file or directory"),
         (vec![a.clone(), a.clone()], &[], "is given twice"),
         (vec![], &[], "rescue requires at least one data directory"),
-        (vec![a.clone()], &["--bump-revision=5"], "must be given together"),
+        (vec![a.clone()], &["--mark-compacted=false"], "omit --mark-compacted"),
         (vec![a.clone()], &["--initial-advertise-peer-urls=x"], "URL scheme must be"),
         (vec![a.clone()], &["--source-wal-dirs=a,b"], "has more items than"),
         (
@@ -553,6 +558,11 @@ fn revisions_may_jump() {
     let view = View::open(&Real, &fixture.new_dir().join("member/snap/db"), 1 << 20).unwrap();
     let keys = history(view).unwrap();
     assert_eq!((keys.revision(), keys.compact_revision()), (Revision(1245), Revision(1245)));
+
+    std::fs::remove_dir_all(fixture.new_dir()).unwrap();
+    assert_eq!(fixture.rescue(&dirs, &["--bump-revision=0"])["made"]["revision"], revision(250));
+    let view = View::open(&Real, &fixture.new_dir().join("member/snap/db"), 1 << 20).unwrap();
+    assert!(history(view).unwrap().compact_revision() < Revision(revision(250)));
 }
 
 #[test]

@@ -26,6 +26,7 @@ use cli::bar::{Bar, Unit};
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::{Flag, Kind};
+use cli::output::report;
 use logging::Level;
 use sha2::{Digest as _, Sha256};
 use storage::bolt::{self, Batch, Database, View};
@@ -52,13 +53,15 @@ Run this once for each member, with the same snapshot and the same flags except 
 --initial-advertise-peer-urls and the directories. --config-file takes these settings from the
 member's own file. Quorate members need no such command: see --restore-from in `quorate --help`.
 
-Add --bump-revision 1000000000 --mark-compacted if clients remember revisions, as Kubernetes
-does. A restore sets the revision back to that of the snapshot, so watch caches would go on
-serving newer objects that no longer exist, and controllers would miss changes. With these
-flags, every new revision is higher than any that a client has seen, and older watches are told
-to list again. 1000000000 covers 1000 writes a second for 11 days; it must exceed the writes
-since the snapshot.
-If another restore has followed the snapshot, that bump is too small; see docs/tasks/backup.md.";
+The revision is raised by 1000000000, and the history is marked as compacted. Otherwise the
+cluster would reuse revisions that clients remember, as Kubernetes does: watches would miss
+changes, and an outdated update could overwrite a newer value. 1000000000 covers 1000 writes a
+second for 11 days; the bump must exceed the writes since the snapshot.
+If another restore has followed the snapshot, that bump is too small; see docs/tasks/backup.md.
+
+All members need the same bump, so restore them with the same tool. Under the names etcdutl and
+etcdctl, the result equals that of etcd's tool: the revision is raised only if you pass
+--bump-revision and --mark-compacted.";
 
 // These flags are shared with `etcdctl snapshot restore` of etcd 3.4.
 pub(crate) const DATA_DIR: Flag =
@@ -87,16 +90,16 @@ pub(crate) const SKIP_HASH_CHECK: Flag = Flag::bool(
     "Do not verify the SHA-256 digest; needed for a copy of member/snap/db, which has none",
 );
 
-// These flags are shared with `rescue`.
+// These flags are shared with `rescue` too.
 pub(crate) const BUMP_REVISION: Flag = Flag::new(
     "bump-revision",
     Kind::Uint,
     "0",
-    "Add this number to the newest revision; needs --mark-compacted",
+    "Add this number to the revision instead of 1000000000; 0 keeps the revision and the history",
 );
 pub(crate) const MARK_COMPACTED: Flag = Flag::bool(
     "mark-compacted",
-    "Compact the history up to the bumped revision; needs --bump-revision",
+    "Compact the history up to the bumped revision, which a bump implies",
 );
 
 pub(super) static RESTORE: Command = Command {
@@ -143,14 +146,24 @@ pub(super) const COPY_BYTES: usize = 1 << 20;
 fn run(call: &Call) -> Outcome {
     let [file] = call.exactly("snapshot restore requires exactly one argument")?;
     let values = &call.values;
-    let bump = values.uint("bump-revision");
-    if (bump > 0) != values.bool("mark-compacted") {
+    // The other members may be restored by etcd's own tool, and must get the same data.
+    let is_link = cli::tool::is_etcd_link();
+    let bump = if is_link { values.uint(BUMP_REVISION.name) } else { bump::amount(values)? };
+    if is_link && (bump > 0) != values.bool(MARK_COMPACTED.name) {
         return Err(bad_args("--mark-compacted required if --revision-bump > 0"));
     }
     let MemberSettings { name, members, token, urls, dir } = MemberSettings::read(values)?;
     let cluster = Cluster::read(&name, &members, &token, &urls, true).map_err(fail)?;
     check_free("data-dir", &dir)?;
-    Restore { call, file: path(file), dir, cluster }.run(bump)
+    Restore { call, file: path(file), dir, cluster }.run(bump)?;
+    if bump > 0 && !values.changed(BUMP_REVISION.name) {
+        report(format!(
+            "The revision is raised by {bump}, and the history is marked as compacted; \
+             --bump-revision 0 keeps both.\nRestore all members with this same tool. etcdutl and \
+             Quorate 1 give the same result only with --bump-revision {bump} --mark-compacted."
+        ));
+    }
+    Ok(())
 }
 
 struct Restore<'a> {

@@ -37,7 +37,8 @@ fn a_restored_member_has_the_data_and_a_new_cluster() {
     let data = dir.path().join("x/data");
     let urls = format!("--initial-advertise-peer-urls={URL}");
     let to = format!("--data-dir={}", data.display());
-    call(&["snapshot", "restore", text(&file), &to, "--name=b", CLUSTER, &urls]).unwrap();
+    let unraised = "--bump-revision=0";
+    call(&["snapshot", "restore", text(&file), &to, "--name=b", CLUSTER, &urls, unraised]).unwrap();
 
     let (snap, log) = (data.join("member/snap"), data.join("member/wal"));
     let view = open(&snap.join("db"));
@@ -165,6 +166,7 @@ fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
         ("nosuch", &[], "nosuch: no such file or directory"),
         (text(&newer), &[], "version 3.8.0 is not supported; this release supports up to 3.7"),
         (text(&file), &[bump, mark], "--bump-revision is too large"),
+        (text(&file), &["--bump-revision=0", mark], "omit --mark-compacted"),
         (text(&file), &["--name=x"], "couldn't find local name \"x\""),
     ] {
         let (file, data, log) = (name(file), name("a/b/new"), name("c/log"));

@@ -21,7 +21,7 @@ fn append(dir: &DataDir, received: Option<&walpb::Snapshot>, entries: &[Entry], 
 
 /// Creates the directory of a cluster that was itself rescued.
 fn restored(fixture: &Fixture) -> DataDir {
-    fixture.rescue(&[fixture.make("a", &COMPLETE)], &[]);
+    fixture.rescue(&[fixture.make("a", &COMPLETE)], &["--bump-revision=0"]);
     let dir = DataDir::new(fixture.0.path().join("old/again"));
     std::fs::rename(fixture.new_dir(), dir.root()).unwrap();
     dir
