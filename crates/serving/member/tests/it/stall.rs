@@ -42,8 +42,8 @@ impl Gate {
     }
 }
 
-/// A disk whose syncs block while `gate` is closed, and its removals and truncations while `freeing`
-/// is.
+/// A disk whose syncs block while `gate` is closed, and its removals and truncations while
+/// `freeing` is.
 struct Stalling {
     disk: SimDisk,
     gate: Arc<Gate>,
