@@ -545,9 +545,15 @@ impl Database {
     /// Switches to the new state. The state is already durable, so this must not fail.
     fn publish(&mut self, built: Built, meta: Meta, root: Page) {
         let page_size = self.pager.page_size;
-        let dropped: u64 = built.dropped.iter().map(|(_, pages)| pages).sum();
-        let made: usize = built.pages.values().map(|page| page.bytes().len() / page_size).sum();
-        let made = made + built.spilled.values().map(Vec::len).sum::<usize>();
+        let mut used = self.view.used().expect("a database is validated before a commit").clone();
+        let made = built.pages.iter().map(|(id, page)| (*id, page.bytes().len() / page_size));
+        for (first, pages) in made.chain(built.spilled.iter().map(|(id, sums)| (*id, sums.len()))) {
+            (first..first + pages as u64).for_each(|id| _ = used.set(id, true));
+        }
+        // A commit in several parts may drop a page that it has made.
+        for (first, pages) in &built.dropped {
+            (first.0..first.0 + pages).for_each(|id| _ = used.set(id, false));
+        }
         let ids = built.pages.keys().chain(built.spilled.keys()).map(|id| PageId(*id));
         self.reclaim.committed(meta.txid, ids, built.dropped.into_iter());
         for (id, page) in built.pages {
@@ -555,8 +561,8 @@ impl Database {
                 self.pager.cache.insert(PageId(id), page);
             }
         }
-        let live_pages = self.view.live_pages() + made as u64 - dropped;
-        self.view = View::new(self.pager.clone(), meta, live_pages, root);
+        self.view = View::new(self.pager.clone(), meta, root);
+        self.view.set_used(used);
     }
 }
 

@@ -1,7 +1,8 @@
 //! The database file as of one view. This is the content of a snapshot.
 //!
 //! As in bbolt, both meta pages describe the same state, page 1 with a txid that is lower by one,
-//! so either page may be lost. Unreachable pages contain whatever the live file has there.
+//! so either page may be lost. Pages that the state does not use are zeros, because the live file
+//! has purged rows there. No writer leaves data in the unused end of a page.
 
 use bytes::Bytes;
 
@@ -44,6 +45,12 @@ impl Image {
         let offset = first * page_size;
         let mut bytes = vec![0; (wanted.end.next_multiple_of(page_size) - offset) as usize];
         self.view.pager().read_pages(PageId(first), &mut bytes)?;
+        let used = self.view.used().expect("an image is made of a validated state");
+        for (id, page) in (first..).zip(bytes.chunks_exact_mut(page_size as usize)) {
+            if !used.contains(id) {
+                page.fill(0);
+            }
+        }
         for slot in 0..2 {
             let txid = Txid(meta.txid.0.saturating_sub(slot));
             let page = Meta { freelist: None, txid, ..meta }.encode(slot);

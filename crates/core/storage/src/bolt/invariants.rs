@@ -70,6 +70,10 @@ impl Database {
         walk(&self.view, file, &mut |first, pages| uses.mark(first, pages, Use::Live))?;
         let leaked = uses.0.iter().position(Option::is_none);
         invariant!(leaked.is_none(), leaked);
+        for (page, known) in (0..).zip(&uses.0).skip(FIRST as usize) {
+            let is_used = self.view.used().is_some_and(|used| used.contains(page));
+            invariant!(is_used == (*known == Some(Use::Live)), page, known);
+        }
         Ok(())
     }
 
@@ -140,7 +144,7 @@ impl Cache {
             let written: usize = shard.written.iter().map(|(_, bytes)| bytes).sum();
             let counters = (shard.bytes, shard.read_once_bytes, shard.written_bytes);
             invariant!(counters == (bytes, read_once, written), counters, bytes, read_once);
-            invariant!(bytes <= self.shard_bytes_max, bytes);
+            invariant!(bytes <= self.shard_bytes_max(), bytes);
         }
         Ok(())
     }

@@ -78,7 +78,7 @@ pub(super) fn known_sums(
 /// Creates the view of an opened state, in which all pages count as in use.
 pub(super) fn first_view(pager: Arc<Pager>, meta: Meta) -> Result<View, Error> {
     let root = pager.page(meta.root, meta.high_water)?;
-    Ok(View::new(pager, meta, meta.high_water, root))
+    Ok(View::new(pager, meta, root))
 }
 
 /// Validates all pages of a first view except `leaves`. Returns the free pages and the used ones.
@@ -88,7 +88,7 @@ pub(super) fn validate(view: &View, leaves: &Leaves) -> Result<(Free, reach::Rea
     // The checksum file also lists pages that have become free. An unfinished commit may have
     // overwritten them, and a scrub or a snapshot would then report damage.
     free.runs().for_each(|(id, pages)| view.pager().forget_sums(PageId(id), pages));
-    view.set_live_pages(reached.pages.count() + FIRST);
+    view.set_used(reached.pages.clone());
     Ok((free, reached))
 }
 

@@ -4,6 +4,8 @@
 //! large database therefore takes only a few nearly sequential passes. Leaves that a reader has
 //! already validated are not read again.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::error::Error;
@@ -15,28 +17,38 @@ use super::pager::Pager;
 /// The nesting limit for inline buckets, because each is read again for every enclosing bucket.
 const INLINE_DEPTH_MAX: usize = 16;
 
-/// A set of page numbers, stored as a bitmap.
+/// The words of a bitmap in one allocation, which covers 64 MiB of 4 KiB pages.
+const CHUNK_WORDS: usize = 256;
+
+/// A set of page numbers, stored as a bitmap. A clone shares the chunks that it does not change.
+#[derive(Clone, Default)]
 pub(super) struct PageSet {
-    words: Vec<u64>,
+    chunks: Vec<Arc<[u64; CHUNK_WORDS]>>,
     count: u64,
 }
 
 impl PageSet {
-    fn new(pages: u64) -> Self {
-        Self { words: vec![0; pages.div_ceil(64) as usize], count: 0 }
+    /// The chunk, the word and the mask of a page's bit.
+    const fn locate(id: u64) -> (usize, usize, u64) {
+        let word = (id / 64) as usize;
+        (word / CHUNK_WORDS, word % CHUNK_WORDS, 1 << (id % 64))
     }
 
-    /// Adds a page and returns false if it was already in the set.
-    fn insert(&mut self, id: u64) -> bool {
-        let (word, bit) = ((id / 64) as usize, 1 << (id % 64));
-        let new = self.words[word] & bit == 0;
-        self.words[word] |= bit;
-        self.count += u64::from(new);
-        new
+    /// Adds or removes a page, and returns whether that has changed the set.
+    pub(super) fn set(&mut self, id: u64, is_member: bool) -> bool {
+        if self.contains(id) == is_member {
+            return false;
+        }
+        let (chunk, word, bit) = Self::locate(id);
+        self.chunks.resize_with(self.chunks.len().max(chunk + 1), || Arc::new([0; CHUNK_WORDS]));
+        Arc::make_mut(&mut self.chunks[chunk])[word] ^= bit;
+        self.count = if is_member { self.count + 1 } else { self.count - 1 };
+        true
     }
 
     pub(super) fn contains(&self, id: u64) -> bool {
-        self.words[(id / 64) as usize] & (1 << (id % 64)) != 0
+        let (chunk, word, bit) = Self::locate(id);
+        self.chunks.get(chunk).is_some_and(|words| words[word] & bit != 0)
     }
 
     pub(super) const fn count(&self) -> u64 {
@@ -54,7 +66,7 @@ pub(super) struct Reached {
 
 /// Validates all pages that are reachable from `meta` and returns them.
 pub(super) fn walk(pager: &Pager, meta: &Meta, leaves: &Leaves) -> Result<Reached, Error> {
-    let mut reached = Reached { pages: PageSet::new(meta.high_water), freelist: None };
+    let mut reached = Reached { pages: PageSet::default(), freelist: None };
     let mut level = vec![meta.root];
     // The loop terminates because `mark` rejects a page that is visited twice.
     while !level.is_empty() {
@@ -85,7 +97,7 @@ pub(super) fn walk(pager: &Pager, meta: &Meta, leaves: &Leaves) -> Result<Reache
 
 fn mark(pages: &mut PageSet, id: PageId, count: u64) -> Result<(), Fault> {
     for page in id.0..id.0 + count {
-        if !pages.insert(page) {
+        if !pages.set(page, true) {
             return Err(Fault { at: 0, what: format!("page {page} is referenced twice") });
         }
     }

@@ -1,7 +1,7 @@
 //! The database as of one commit.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
@@ -9,9 +9,9 @@ use super::error::Error;
 use super::image::Image;
 use super::lookup::Lookup;
 use super::meta::Meta;
-use super::page::{BUCKET, DEPTH_MAX, Fault, Page, PageId};
+use super::page::{BUCKET, DEPTH_MAX, FIRST, Fault, Page, PageId};
 use super::pager::Pager;
-use super::reach::Root;
+use super::reach::{PageSet, Root};
 use super::scan::Scan;
 
 /// An immutable state of the database. Cloning is cheap. The state's pages and the file lock are
@@ -22,8 +22,8 @@ pub struct View(Arc<Pinned>);
 struct Pinned {
     pager: Arc<Pager>,
     meta: Meta,
-    /// The number of pages that this state uses, including the meta pages.
-    live_pages: AtomicU64,
+    /// The pages that this state uses besides the meta pages, once its trees have been walked.
+    used: OnceLock<PageSet>,
     /// The root page of the top tree, which lists the buckets.
     root: Page,
 }
@@ -42,9 +42,9 @@ impl std::fmt::Debug for View {
 
 impl View {
     /// Creates a view and pins the pages of its state.
-    pub(super) fn new(pager: Arc<Pager>, meta: Meta, live_pages: u64, root: Page) -> Self {
+    pub(super) fn new(pager: Arc<Pager>, meta: Meta, root: Page) -> Self {
         pager.pin(meta.txid, meta.high_water);
-        Self(Arc::new(Pinned { pager, meta, live_pages: live_pages.into(), root }))
+        Self(Arc::new(Pinned { pager, meta, used: OnceLock::new(), root }))
     }
 
     /// The seal that was passed to [`super::Database::set_seal`].
@@ -128,6 +128,11 @@ impl View {
         self.0.pager.cache.bytes()
     }
 
+    /// Changes the size limit of the page cache.
+    pub fn resize_cache(&self, bytes_max: usize) {
+        self.0.pager.cache.resize(bytes_max);
+    }
+
     /// The number of open views of the database, including this one. Clones count once.
     pub fn open_views(&self) -> usize {
         self.0.pager.views()
@@ -166,7 +171,8 @@ impl View {
         self.0.pager.shrink_backlog.load(Ordering::Relaxed)
     }
 
-    /// Returns the image of a database file that holds exactly this state.
+    /// Returns the image of a database file that holds exactly this state, which must have been
+    /// validated.
     pub fn image(&self) -> Image {
         Image::new(self.clone())
     }
@@ -226,12 +232,17 @@ impl View {
         &self.0.meta
     }
 
+    /// The number of pages that this state uses, including the meta pages.
     pub(super) fn live_pages(&self) -> u64 {
-        self.0.live_pages.load(Ordering::Relaxed)
+        self.used().map_or(self.0.meta.high_water, |used| used.count() + FIRST)
     }
 
-    /// Corrects the count of an opened state once its trees have been walked.
-    pub(super) fn set_live_pages(&self, pages: u64) {
-        self.0.live_pages.store(pages, Ordering::Relaxed);
+    /// The pages that this state uses. `None` for an opened state that is not validated.
+    pub(super) fn used(&self) -> Option<&PageSet> {
+        self.0.used.get()
+    }
+
+    pub(super) fn set_used(&self, pages: PageSet) {
+        self.0.used.get_or_init(|| pages);
     }
 }

@@ -173,7 +173,7 @@ impl Loader {
 }
 
 /// The error without the name of the temporary file, which no longer exists.
-fn cause(error: bolt::Error) -> io::Error {
+pub(super) fn cause(error: bolt::Error) -> io::Error {
     match error {
         bolt::Error::Io { source, .. } => source,
         other => io::Error::other(other.finding()),

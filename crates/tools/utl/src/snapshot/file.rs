@@ -1,15 +1,15 @@
 //! Creates a snapshot file in etcd's format: a database, followed by its SHA-256 digest.
 //!
 //! ```text
-//!  FILE.unfinished-restore/db ─► bump, append the digest, sync ─► FILE
+//!  FILE.unfinished-restore/db ─► bump, clear the free pages, append the digest, sync ─► FILE
 //! ```
 //!
 //! *Invariants.* An existing file is never replaced. The temporary directory is locked while a run
 //! uses it, so the next run can take over the one that a killed run has left.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
 use backup::{Parent, record};
@@ -17,7 +17,7 @@ use base::{Revision, go};
 use cli::bar::Bar;
 use cli::failure::{Failure, Outcome, bad_args, fail};
 use sha2::{Digest as _, Sha256};
-use storage::bolt::{Batch, Database};
+use storage::bolt::{Batch, Database, Image};
 
 use crate::backup_source::ScratchDir;
 
@@ -88,20 +88,26 @@ impl SnapshotFile {
         if bumped.is_some() || parent.is_some() {
             database.commit(batch).map_err(|error| fail(error.finding()))?;
         }
-        let size = database.view().size_bytes();
+        let sealed = self.seal(&database.view().image());
         drop(database);
-        self.seal(size).and_then(|()| self.publish()).map_err(|error| failure(&self.path, &error))
+        sealed.and_then(|()| self.publish()).map_err(|error| failure(&self.path, &error))
     }
 
-    /// Cuts off the unused space after `size`, appends the digest, and syncs the file.
-    fn seal(&self, size: u64) -> io::Result<()> {
-        let mut file = File::options().read(true).write(true).open(self.database())?;
-        file.set_len(size)?;
-        let (mut hash, mut piece) = (Sha256::new(), vec![0; PIECE_BYTES]);
-        while let count @ 1.. = file.read(&mut piece)? {
-            hash.update(&piece[..count]);
+    /// Turns the database's file into its image, appends the digest, and syncs the file.
+    fn seal(&self, image: &Image) -> io::Result<()> {
+        let file = File::options().read(true).write(true).open(self.database())?;
+        file.set_len(image.len())?;
+        let (mut hash, mut stored) = (Sha256::new(), Vec::new());
+        for offset in (0..image.len()).step_by(PIECE_BYTES) {
+            let piece = image.read_at(offset, PIECE_BYTES).map_err(super::build::cause)?;
+            hash.update(&piece);
+            stored.resize(piece.len(), 0);
+            file.read_exact_at(&mut stored, offset)?;
+            if stored != piece {
+                file.write_all_at(&piece, offset)?;
+            }
         }
-        file.write_all(&hash.finalize())?;
+        file.write_all_at(&hash.finalize(), image.len())?;
         file.sync_all()
     }
 
@@ -125,5 +131,34 @@ fn failure(path: &Path, error: &io::Error) -> Failure {
             fail(format!("{path} exists; move it away, or name a new file"))
         }
         _ => fail(format!("cannot write {path}: {}", go::error_text(error))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::bolt::{Options, View};
+    use storage::disk::Real;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_file_has_no_purged_row() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("snapshot");
+        let file = SnapshotFile::begin(path.to_str().unwrap()).unwrap();
+        let mut database = Database::open(&Real, &file.database(), Options::default()).unwrap();
+        for value in ["secret".repeat(2_000), "public".to_owned()] {
+            let mut batch = Batch::default();
+            batch.create_bucket(b"rows");
+            batch.put(b"rows", "key".into(), value.into());
+            database.commit(batch).unwrap();
+        }
+        file.finish(database, None, None).unwrap();
+        let bytes = fs::read(&path).unwrap();
+        assert!(!bytes.windows(6).any(|it| it == b"secret"));
+        let (image, digest) = bytes.split_at(bytes.len() - 32);
+        assert_eq!(&Sha256::digest(image)[..], digest);
+        let view = View::open(&Real, &path, 0).unwrap();
+        assert_eq!(view.get(b"rows", b"key").unwrap().unwrap(), "public");
     }
 }

@@ -212,6 +212,35 @@ fn a_refused_batch_changes_nothing() {
 }
 
 #[test]
+fn an_image_has_no_deleted_row_and_no_later_one() {
+    let has = |bytes: &[u8], text: &str| bytes.windows(text.len()).any(|it| it == text.as_bytes());
+    for is_reopened in [false, true] {
+        let disk = SimDisk::new(1);
+        let mut database = open(&disk, 4096).unwrap();
+        let (long, other) = ("secret".repeat(30_000), "other".repeat(500));
+        database.commit(rows(&[("a", &other), ("b", "secret"), ("c", &long)])).unwrap();
+        // The old state's pages are retired, but not free, until this view is dropped.
+        let old = database.view();
+        let mut purge = rows(&[]);
+        purge.delete(b"rows", "b".into());
+        purge.delete(b"rows", "c".into());
+        database.commit(purge).unwrap();
+        assert!(has(&old.image().read_at(0, usize::MAX).unwrap(), "secret"));
+        assert!(!has(&database.view().image().read_at(0, usize::MAX).unwrap(), "secret"));
+        drop(old);
+        if is_reopened {
+            drop(database);
+            database = open(&disk, 4096).unwrap();
+        }
+        let image = database.view().image();
+        database.commit(rows(&[("d", "later")])).unwrap();
+        let pieces = (0..image.len()).step_by(5_000).map(|at| image.read_at(at, 5_000).unwrap());
+        let bytes = Vec::from_iter(pieces).concat();
+        assert!(has(&bytes, &other) && !has(&bytes, "secret") && !has(&bytes, "later"));
+    }
+}
+
+#[test]
 fn an_image_is_the_view_whatever_is_committed_meanwhile() {
     let mut rng = Rng::new(5);
     let mut history = History::new(4096);
