@@ -11,13 +11,12 @@
 //!
 //! *Contract.* `restore` of `server/storage/mvcc/kvstore.go` of etcd v3.7.
 
-use std::collections::BTreeMap;
-
-use base::{LeaseId, Revision};
+use base::Revision;
 use bytes::Bytes;
 use storage::bolt;
 
 use crate::error::Damage;
+use crate::lease::Attached;
 use crate::mvcc::index::Index;
 use crate::mvcc::run::{Change, Row, Run};
 use crate::mvcc::running::{Sum, change_hash};
@@ -51,7 +50,7 @@ pub(crate) struct BuiltIndex {
     /// The newest revision.
     pub(crate) last: Revision,
     /// The lease of each key that has one.
-    pub(crate) leased: BTreeMap<Box<[u8]>, LeaseId>,
+    pub(crate) leased: Attached,
 }
 
 /// Rebuilds the index from all rows of bucket `key`.
@@ -62,7 +61,7 @@ pub(crate) fn build_index(database: &bolt::View, join: Join) -> Result<BuiltInde
         last: None,
         puts: Sum::default(),
     };
-    let (mut index, mut leased) = (Index::default(), BTreeMap::new());
+    let (mut index, mut leased) = (Index::default(), Attached::default());
     let (mut next, mut ready) = (Run::default(), Run::default());
     loop {
         let bytes_max = (index.size().bytes() / RUN_PART).clamp(RUN_BYTES_MIN, RUN_BYTES_MAX);
@@ -80,14 +79,8 @@ pub(crate) fn build_index(database: &bolt::View, join: Join) -> Result<BuiltInde
 }
 
 /// Merges a run into the index, and empties it.
-fn merge(index: &mut Index, run: &mut Run, leased: &mut BTreeMap<Box<[u8]>, LeaseId>) {
-    index.merge(run, &mut |key, lease| {
-        if lease != LeaseId::default() {
-            leased.insert(key.into(), lease);
-        } else if !leased.is_empty() {
-            leased.remove(key);
-        }
-    });
+fn merge(index: &mut Index, run: &mut Run, leased: &mut Attached) {
+    index.merge(run, &mut |key, lease| leased.set(key, lease));
     run.clear();
 }
 
@@ -135,7 +128,7 @@ impl Rows {
 mod tests {
     use std::path::Path;
 
-    use base::Rng;
+    use base::{LeaseId, Rng};
     use storage::bolt::{Batch, Database, Options};
     use storage::disk::SimDisk;
 
@@ -190,7 +183,7 @@ mod tests {
         };
         let expected = read(in_turn);
         assert_eq!((expected.0.revisions > 4000, expected.1), (true, Revision(5001)));
-        assert!(!expected.2.is_empty() && expected.2.len() < expected.3.len());
+        assert!((1..expected.3.len()).contains(&expected.2.len()));
         assert!(read(at_once) == expected && read(other_way_round) == expected);
     }
 }

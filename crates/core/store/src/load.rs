@@ -2,11 +2,10 @@
 //!
 //! *Contract.* `restore` of `server/storage/mvcc/kvstore.go` of etcd v3.7.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::mutant;
-use base::{LeaseId, LogIndex, Moment, Revision, Term};
+use base::{LogIndex, Moment, Revision, Term};
 use bytes::Bytes;
 use proto::leasepb;
 use storage::bolt;
@@ -16,7 +15,7 @@ use crate::auth::Auth;
 use crate::backend::{Tables, delete_bytes};
 use crate::error::{Damage, OpenError};
 use crate::index_build::{BuiltIndex, Join, build_index, in_turn};
-use crate::lease::Lessor;
+use crate::lease::{Attached, Lessor};
 use crate::membership::{Membership, read_version};
 use crate::mvcc::running::{Ledger, Sum};
 use crate::mvcc::{Core, RevKey, View};
@@ -39,7 +38,7 @@ pub(crate) struct Loaded {
     pub(crate) auth: Auth,
     leases: Vec<leasepb::Lease>,
     /// The lease of each key that has one.
-    leased: BTreeMap<Box<[u8]>, LeaseId>,
+    leased: Attached,
     /// The index and term of the last applied entry.
     pub(crate) applied: (LogIndex, Term),
     pub(crate) revision: Revision,
@@ -53,7 +52,7 @@ pub(crate) struct Loaded {
 struct History {
     core: Arc<Core>,
     puts: Sum,
-    leased: BTreeMap<Box<[u8]>, LeaseId>,
+    leased: Attached,
     revision: Revision,
     compacted: Revision,
     swept: Revision,
@@ -135,13 +134,11 @@ impl Loaded {
         })
     }
 
-    /// Adds the loaded leases and their attached keys to an empty lessor.
-    pub(crate) fn fill(&self, lessor: &Lessor, now: Moment) {
-        lessor.restore(self.leases.clone(), now);
+    /// Moves the loaded leases and their attached keys to an empty lessor.
+    pub(crate) fn fill(&mut self, lessor: &Lessor, now: Moment) {
+        lessor.restore(std::mem::take(&mut self.leases), now);
         mutant!(StartForgetsKeysOfLeases, return);
-        for (key, lease) in &self.leased {
-            lessor.attach(*lease, Bytes::copy_from_slice(key));
-        }
+        lessor.restore_keys(std::mem::take(&mut self.leased));
     }
 
     /// Creates the initial view of the loaded keys.

@@ -244,4 +244,9 @@ impl Shared {
     pub fn index_size(&self) -> IndexSize {
         self.view.read().core().index.read().size()
     }
+
+    /// An estimate of the memory that the key index and the leases take.
+    pub fn index_bytes(&self) -> usize {
+        self.index_size().bytes() + self.lessor.bytes()
+    }
 }

@@ -209,7 +209,7 @@ impl std::fmt::Debug for Store {
 impl Store {
     /// Loads the state of a database. An empty database gets its initial rows with the next commit.
     pub fn open(view: bolt::View, options: StoreOptions, now: Moment) -> Result<Self, OpenError> {
-        let loaded = Loaded::read(view, options.server_version, options.join)?;
+        let mut loaded = Loaded::read(view, options.server_version, options.join)?;
         let first = Arc::new(loaded.first_view());
         let lessor = Lessor::default();
         loaded.fill(&lessor, now);
@@ -269,13 +269,13 @@ impl Store {
         now: Moment,
         check: impl FnOnce() -> Result<(), bolt::Error>,
     ) -> Result<(), OpenError> {
-        if self.shared.index_size().bytes() > self.options.replaced_index_bytes_max {
+        if self.shared.index_bytes() > self.options.replaced_index_bytes_max {
             // Events may need the index to find previous values.
             self.shared.hub.publish_backlog();
             let keys = self.core.index.write().release();
             drop(keys);
         }
-        let loaded = Loaded::read(view, self.options.server_version, self.options.join)?;
+        let mut loaded = Loaded::read(view, self.options.server_version, self.options.join)?;
         check()?;
         let first = Arc::new(loaded.first_view());
         if first.revision() < self.view.revision() || loaded.applied.0 < self.applied.0 {

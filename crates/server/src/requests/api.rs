@@ -61,7 +61,7 @@ pub(crate) struct Api {
     pub(crate) auditor: Option<Arc<Auditor>>,
     /// The limits on users and prefixes, if `--limits` is set.
     pub(crate) limits: Option<Arc<Limits>>,
-    pub(crate) memory: Memory,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) certificates: Arc<Certificates>,
     /// The continuous backup, if `--backup-to` is set.
@@ -118,7 +118,7 @@ impl Api {
             auth,
             auditor,
             limits: limits.map(Arc::new),
-            memory,
+            memory: Arc::new(memory),
             disk_space: Arc::default(),
             certificates: Arc::new(Certificates::new(Arc::clone(&tls))),
             backup,

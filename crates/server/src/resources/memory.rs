@@ -17,9 +17,10 @@
 //!    is reclaimed from a client that does not read, and a stalled response or snapshot is aborted.
 //! 4. Without a memory limit, only buffers are bounded.
 //!
-//! *Absent.* The key index is not limited, because every request needs it.
+//! *Absent.* The key index and the leases are not limited, because requests need them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base::limits::{
@@ -36,6 +37,7 @@ use store::Shared;
 use telemetry::metrics::{Counter, Gauge, Page};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::resources::periodic::Ticker;
 use crate::settings::capacities::Capacities;
 
 /// The number of bytes that one semaphore permit represents.
@@ -47,6 +49,9 @@ const SPARE_BLOCKS_MAX: usize = 512;
 /// How often a waiting request checks whether the share has shrunk below the requested amount.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often the cgroup's limit is read. It changes when a pod or a unit is resized.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The first and the longest pause between two attempts to reserve memory for a selection.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -57,7 +62,11 @@ pub(crate) const UNCONTENDED_HOLD_FACTOR: u32 = 10;
 /// The memory limit of this process in bytes: the lower of `--memory-limit` and 90 % of the cgroup
 /// limit. The margin matters because the kernel kills a process at the cgroup limit.
 pub(crate) fn limit(config: &Config) -> Option<u64> {
-    let given = Some(config.memory_limit).filter(|bytes| *bytes > 0);
+    limit_with(config.memory_limit)
+}
+
+fn limit_with(flag_bytes: u64) -> Option<u64> {
+    let given = Some(flag_bytes).filter(|bytes| *bytes > 0);
     let allowed = cgroup::memory_limit().map(|bytes| bytes / 10 * 9);
     [given, allowed].into_iter().flatten().min()
 }
@@ -150,7 +159,8 @@ impl Share {
 
 /// The memory budget of a member.
 pub(crate) struct Memory {
-    limit_bytes: Option<usize>,
+    /// The memory limit, or `usize::MAX` if there is none.
+    limit_bytes: AtomicUsize,
     capacities: Capacities,
     store: Arc<Shared>,
     /// The shares, indexed by [`Purpose`].
@@ -165,7 +175,7 @@ impl Memory {
     /// Creates the budget for this memory limit.
     pub(crate) fn new(limit: Option<u64>, capacities: &Capacities, store: Arc<Shared>) -> Self {
         let memory = Self {
-            limit_bytes: limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
+            limit_bytes: usize::MAX.into(),
             capacities: capacities.clone(),
             store,
             shares: std::array::from_fn(|_| Share::new()),
@@ -173,13 +183,41 @@ impl Memory {
             blocks: BlockCache::new(BLOCK_BYTES, SPARE_BLOCKS_MAX),
         };
         memory.shares[Purpose::Buffer as usize].resize(capacities.buffer_bytes);
-        memory.resize();
+        memory.set_limit(limit);
         memory
+    }
+
+    /// Follows the cgroup's limit until the member stops. `flag_bytes` is `--memory-limit`.
+    pub(crate) async fn follow_limit(self: Arc<Self>, flag_bytes: u64) {
+        let mut ticker = Ticker::every(LIMIT_INTERVAL);
+        while let Ok(limit) = grpc::blocking(move || limit_with(flag_bytes)).await {
+            if self.set_limit(limit) {
+                let bytes = limit.unwrap_or(0);
+                logging::info("the memory limit has changed").field("limit-bytes", &bytes).emit();
+            }
+            // An installed database starts with the cache size that the member had at its start.
+            self.store.view().database().resize_cache(page_cache_bytes(limit));
+            ticker.tick().await;
+        }
+    }
+
+    /// Sets the memory limit, and returns whether it has changed.
+    fn set_limit(&self, limit: Option<u64>) -> bool {
+        let bytes = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        let has_changed = self.limit_bytes.swap(bytes, Ordering::Relaxed) != bytes;
+        if has_changed {
+            self.divide(self.budget_bytes());
+        }
+        has_changed
+    }
+
+    fn limit_bytes(&self) -> Option<usize> {
+        Some(self.limit_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes < usize::MAX)
     }
 
     /// Whether the process has a memory limit.
     pub(crate) fn is_limited(&self) -> bool {
-        self.limit_bytes.is_some()
+        self.limit_bytes().is_some()
     }
 
     /// The share for a purpose, or `None` if that purpose is unlimited.
@@ -189,9 +227,8 @@ impl Memory {
 
     /// The memory that the limit leaves for clients if the member itself uses `own_bytes`.
     fn left_for_clients(&self, own_bytes: usize) -> usize {
-        let Some(limit) = self.limit_bytes else { return usize::MAX };
-        let needed =
-            own_bytes + page_cache_bytes(Some(limit as u64)) + self.store.index_size().bytes();
+        let Some(limit) = self.limit_bytes() else { return usize::MAX };
+        let needed = own_bytes + page_cache_bytes(Some(limit as u64)) + self.store.index_bytes();
         limit.saturating_sub(needed).max(MEMORY_BUDGET_BYTES_MIN)
     }
 
@@ -201,10 +238,13 @@ impl Memory {
 
     /// Recomputes the shares, because the budget shrinks as the key index grows.
     fn resize(&self) {
-        if !self.is_limited() {
-            return;
+        if self.is_limited() {
+            self.divide(self.budget_bytes());
         }
-        let eighth = self.budget_bytes() / 8;
+    }
+
+    fn divide(&self, budget_bytes: usize) {
+        let eighth = budget_bytes / 8;
         self.store.hub().memory().set_limit(eighth);
         let [selections, buffers, sorts, snapshots] = &self.shares;
         selections.resize(2 * eighth);
@@ -282,14 +322,14 @@ impl Memory {
     /// Counts a request that was rejected for lack of memory, and returns its status.
     pub(crate) fn refuse(&self, what: &str) -> Status {
         self.refused.increment();
-        let limit = self.limit_bytes.unwrap_or(usize::MAX);
+        let limit = self.limit_bytes().unwrap_or(usize::MAX);
         let text = format!("etcdserver: too little memory for {what}: the limit is {limit} bytes");
         Status::new(Code::ResourceExhausted, text)
     }
 
     /// Adds the budget to `/metrics`, if there is a limit.
     pub(crate) fn show(&self, page: &mut Page) {
-        let Some(limit) = self.limit_bytes else { return };
+        let Some(limit) = self.limit_bytes() else { return };
         self.resize();
         let used: usize = self.shares.iter().map(Share::used_bytes).sum();
         let used = used + self.store.hub().memory().bytes();
@@ -317,11 +357,39 @@ mod tests {
             let of = |limit| Memory::new(Some(limit), &<_>::default(), Arc::clone(&api.store));
             assert_eq!(of(1 << 20).budget_bytes(), MEMORY_BUDGET_BYTES_MIN);
             let memory = of(1 << 30);
-            let rest = (1 << 30) - PAGE_CACHE_BYTES - api.store.index_size().bytes();
+            let rest = (1 << 30) - PAGE_CACHE_BYTES - api.store.index_bytes();
             assert_eq!(memory.budget_bytes(), rest - MEMORY_OWN_BYTES);
             let largest = rest - MEMORY_OWN_BYTES_MIN;
             assert!(memory.reserve(Purpose::Sort, largest + 1).await.is_err());
             assert!(memory.reserve(Purpose::Sort, largest).await.is_ok());
+
+            let lease = base::LeaseId(1);
+            api.store.lessor().grant(lease, 600, api.core.now()).unwrap();
+            api.store.lessor().attach(lease, &vec![b'k'; 1 << 20]);
+            assert!(memory.budget_bytes() < rest - MEMORY_OWN_BYTES - (1 << 20));
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn the_shares_follow_a_limit_that_appears_changes_and_disappears() {
+        with_member(<_>::default(), async |api| {
+            let memory = Memory::new(None, &<_>::default(), Arc::clone(&api.store));
+            let free = || [Purpose::Sort, Purpose::Buffer].map(|it| memory.free_bytes(it));
+            let unlimited = free();
+            assert!(memory.set_limit(Some(1 << 30)) && !memory.set_limit(Some(1 << 30)));
+            let (large, held) = (free(), memory.try_reserve(Purpose::Sort, 100 << 20).unwrap());
+            memory.set_limit(Some(1 << 20));
+            assert!(memory.try_reserve(Purpose::Sort, 1).is_none(), "more than the share is held");
+            assert!(memory.reserve(Purpose::Sort, 100 << 20).await.is_err());
+            drop(held);
+            memory.resize();
+            assert_eq!(free(), [MEMORY_BUDGET_BYTES_MIN / 4; 2]);
+            memory.set_limit(Some(1 << 30));
+            assert_eq!(free(), large);
+            memory.set_limit(Some(1 << 20));
+            memory.set_limit(None);
+            assert_eq!(free(), unlimited);
         })
         .await;
     }

@@ -47,6 +47,7 @@ pub(crate) fn start(api: &Api, config: &Config, leaderless: watch::Sender<u64>) 
     let directory = crate::settings::data_dir::of(config);
     net::spawn(Arc::clone(&api.disk_space).watch(directory, Arc::clone(&core.store)));
     net::spawn(crate::resources::cpu::watch());
+    net::spawn(Arc::clone(&api.memory).follow_limit(config.memory_limit));
     net::spawn(Arc::clone(&api.certificates).watch());
     corruption::start(core, config);
     if let Some(limits) = &api.limits {

@@ -15,6 +15,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -133,9 +134,7 @@ impl Shard {
             return;
         }
         self.remove(id);
-        while self.bytes + bytes > bytes_max {
-            self.evict();
-        }
+        self.shrink(bytes_max - bytes);
         let position = self.ring.len();
         self.bytes += bytes;
         if is_read_once {
@@ -174,6 +173,12 @@ impl Shard {
         }
     }
 
+    fn shrink(&mut self, bytes_max: usize) {
+        while self.bytes > bytes_max {
+            self.evict();
+        }
+    }
+
     fn evict(&mut self) {
         // The loop terminates because a full turn of the hand clears every `used` flag.
         loop {
@@ -199,14 +204,24 @@ pub(super) fn cost(page: &Page) -> usize {
 /// The page cache of one database.
 pub(super) struct Cache {
     pub(super) shards: Vec<Mutex<Shard>>,
-    pub(super) shard_bytes_max: usize,
+    shard_bytes_max: AtomicUsize,
 }
 
 impl Cache {
     /// Creates a cache that holds at most `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Self {
         let shards = (0..SHARDS).map(|_| Mutex::default()).collect();
-        Self { shards, shard_bytes_max: bytes_max / SHARDS }
+        Self { shards, shard_bytes_max: (bytes_max / SHARDS).into() }
+    }
+
+    pub(super) fn shard_bytes_max(&self) -> usize {
+        self.shard_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Changes the size limit, and evicts the pages above it.
+    pub(super) fn resize(&self, bytes_max: usize) {
+        self.shard_bytes_max.store(bytes_max / SHARDS, Ordering::Relaxed);
+        self.shards.iter().for_each(|shard| shard.lock().shrink(bytes_max / SHARDS));
     }
 
     pub(super) fn shard(&self, id: PageId) -> &Mutex<Shard> {
@@ -221,7 +236,7 @@ impl Cache {
 
     /// Caches a page that was just read, if it is likely to be read again or there is room for it.
     pub(super) fn offer(&self, id: PageId, page: &Page) {
-        let (bytes, bytes_max) = (cost(page), self.shard_bytes_max);
+        let (bytes, bytes_max) = (cost(page), self.shard_bytes_max());
         let mut shard = self.shard(id).lock();
         // A read-ahead also fetches pages that are cached.
         if shard.touch(id).is_some() {
@@ -240,9 +255,9 @@ impl Cache {
     pub(super) fn insert(&self, id: PageId, page: Page) {
         let (is_leaf, bytes) = (page.is_leaf(), cost(&page));
         let mut shard = self.shard(id).lock();
-        shard.insert(id, page, false, self.shard_bytes_max);
+        shard.insert(id, page, false, self.shard_bytes_max());
         if is_leaf {
-            shard.age_written(id, bytes, self.shard_bytes_max / WRITTEN_FRACTION);
+            shard.age_written(id, bytes, self.shard_bytes_max() / WRITTEN_FRACTION);
         }
     }
 
@@ -321,6 +336,18 @@ mod tests {
             ids.for_each(|id| cache.remove(PageId(id)));
             assert_eq!(pages(), 300);
         }
+    }
+
+    #[test]
+    fn the_size_can_change() {
+        let cache = Cache::new(1600 * (4096 + OVERHEAD_BYTES));
+        let pages = || cache.bytes() / (4096 + OVERHEAD_BYTES);
+        misses(&cache, 0..300);
+        cache.resize(32 * (4096 + OVERHEAD_BYTES));
+        assert_eq!(pages(), 32);
+        cache.resize(1600 * (4096 + OVERHEAD_BYTES));
+        misses(&cache, 0..300);
+        assert_eq!(pages(), 300);
     }
 
     #[test]

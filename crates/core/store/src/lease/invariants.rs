@@ -16,10 +16,10 @@ impl Lessor {
         let (mut keys, mut revoking) = (0, 0);
         for (id, lease) in &state.leases {
             state.check_times(*id, lease)?;
-            for key in &lease.keys {
-                invariant!(state.attached.get(key) == Some(id), id, key);
+            for key in state.attached.keys(*id) {
+                invariant!(state.attached.lease_of(&key) == Some(*id), id, key);
+                keys += 1;
             }
-            keys += lease.keys.len();
             revoking += usize::from(state.is_revoking(*id, lease));
         }
         // Each lease has been found in the collections, so equal sizes leave room for nothing else.
@@ -42,9 +42,12 @@ impl Lessor {
     /// lease. Reads no row.
     pub fn check_against_index(&self, view: &View) -> Checked {
         let index = view.core().index.read();
-        for (key, id) in self.state.lock().attached.iter().filter(|_| !index.is_released()) {
-            let found = index.get(key, view.revision());
-            invariant!(found.is_some_and(|found| found.is_leased), key, id, found);
+        let attached = &self.state.lock().attached;
+        for id in attached.leases().filter(|_| !index.is_released()) {
+            for key in attached.keys(id) {
+                let found = index.get(&key, view.revision());
+                invariant!(found.is_some_and(|found| found.is_leased), key, id, found);
+            }
         }
         Ok(())
     }

@@ -17,14 +17,15 @@
 //!
 //! *Contract.* `server/lease/lessor.go` of etcd v3.7.
 
+mod attached;
 mod checkpoint;
 #[cfg(not(feature = "no-invariants"))]
 mod invariants;
+mod packed;
 #[cfg(feature = "search")]
 mod search;
 mod state;
 
-use std::ops::Bound;
 use std::time::Duration;
 
 use base::limits::LEASE_TTL_MAX_SECONDS;
@@ -37,7 +38,11 @@ use thiserror::Error;
 
 use crate::error::ApplyError;
 use crate::sync::Mutex;
+pub(crate) use attached::Attached;
 use state::{Lease, State};
+
+/// The memory of a lease in the table and in the queues, whose trees are about half full.
+const LEASE_BYTES: usize = 2 * (size_of::<(LeaseId, Lease)>() + size_of::<(Moment, LeaseId)>());
 
 /// How long to wait before the revocation of an expired lease is retried. This is etcd's request
 /// timeout (`ReqTimeout`) with the default election timeout.
@@ -128,6 +133,14 @@ impl Lessor {
         }
     }
 
+    /// Sets the keys that were loaded from a database, except those whose lease does not exist.
+    pub(crate) fn restore_keys(&self, mut attached: Attached) {
+        let mut state = self.state.lock();
+        let missing = Vec::from_iter(attached.leases().filter(|id| !state.leases.contains_key(id)));
+        missing.into_iter().for_each(|id| attached.remove(id));
+        state.attached = attached;
+    }
+
     /// Creates a lease and returns its database row. ID 0 means "no lease" and is rejected.
     pub fn grant(
         &self,
@@ -152,13 +165,12 @@ impl Lessor {
     /// The keys attached to a lease, ascending; `None` when there is no such lease.
     pub fn keys(&self, id: LeaseId) -> Option<Vec<Bytes>> {
         let state = self.state.lock();
-        state.leases.get(&id).map(|lease| lease.keys.iter().cloned().collect())
+        state.leases.contains_key(&id).then(|| state.attached.keys(id).collect())
     }
 
     /// The first key at or after `from` that is attached to a lease.
     pub(crate) fn first_key(&self, id: LeaseId, from: &[u8]) -> Option<Bytes> {
-        let range = (Bound::Included(from), Bound::Unbounded);
-        self.state.lock().leases.get(&id)?.keys.range::<[u8], _>(range).next().cloned()
+        self.state.lock().attached.first_key(id, from)
     }
 
     /// Whether the lease exists.
@@ -179,16 +191,14 @@ impl Lessor {
         state.schedule(id, None);
         state.queue_checkpoint(id, None);
         state.to_clear.remove(&id);
-        let Some(lease) = state.leases.remove(&id) else { return false };
-        for key in &lease.keys {
-            state.attached.remove(key);
-        }
-        true
+        state.attached.remove(id);
+        state.leases.remove(&id).is_some()
     }
 
     /// Removes all leases, before the leases of an installed snapshot are loaded.
     pub(crate) fn clear(&self) {
         mutant!(InstallKeepsLeases, return);
+        self.state.lock().attached = Attached::default();
         for lease in self.leases() {
             self.remove(lease);
         }
@@ -196,36 +206,27 @@ impl Lessor {
 
     /// Attaches a key to a lease and detaches it from its previous lease. Does nothing if the lease
     /// does not exist.
-    pub fn attach(&self, id: LeaseId, key: Bytes) {
+    pub fn attach(&self, id: LeaseId, key: &[u8]) {
         let mut state = self.state.lock();
-        let state = &mut *state;
-        let Some(lease) = state.leases.get_mut(&id) else { return };
-        if lease.keys.contains(&key) {
-            return;
-        }
-        // Copy the key, because it may be a slice that keeps a large request alive.
-        let key = Bytes::copy_from_slice(&key);
-        lease.keys.insert(key.clone());
-        if let Some(old) = state.attached.insert(key.clone(), id)
-            && let Some(old) = state.leases.get_mut(&old)
-        {
-            old.keys.remove(&key);
+        if state.leases.contains_key(&id) {
+            state.attached.set(key, id);
         }
     }
 
     /// Detaches a key from its lease, if it has one.
     pub fn detach(&self, key: &[u8]) {
-        let mut state = self.state.lock();
-        let Some(id) = state.attached.remove(key) else { return };
-        mutant!(DetachLeavesKey, return);
-        if let Some(lease) = state.leases.get_mut(&id) {
-            lease.keys.remove(key);
-        }
+        self.state.lock().attached.set(key, LeaseId::default());
     }
 
     /// The lease that a key is attached to.
     pub fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
-        self.state.lock().attached.get(key).copied()
+        self.state.lock().attached.lease_of(key)
+    }
+
+    /// An estimate of the memory that the leases and their keys take.
+    pub(crate) fn bytes(&self) -> usize {
+        let state = self.state.lock();
+        state.leases.len() * LEASE_BYTES + state.attached.bytes()
     }
 
     /// Restarts the lease's TTL and returns the TTL in seconds. `now` must not be earlier than in

@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use base::mutant;
 use base::{LeaseId, Moment};
-use bytes::Bytes;
 use proto::leasepb;
 
-use super::{Checkpoints, EXPIRED_RETRY};
+use super::{Attached, Checkpoints, EXPIRED_RETRY};
 
 /// The target rate for revoking expired leases. etcd's rate is 1,000 per second.
 const REVOKES_PER_SECOND: u32 = 10_000;
@@ -35,7 +34,6 @@ pub(super) struct Lease {
     pub(super) is_checkpoint_proposed: bool,
     /// The time under which the lease is in the checkpoint queue.
     pub(super) checkpoint_due: Option<Moment>,
-    pub(super) keys: BTreeSet<Bytes>,
 }
 
 impl Lease {
@@ -48,7 +46,6 @@ impl Lease {
             renewed: None,
             is_checkpoint_proposed: false,
             checkpoint_due: None,
-            keys: BTreeSet::new(),
         }
     }
 
@@ -79,7 +76,7 @@ pub(super) struct State {
     pub(super) checkpoints: Checkpoints,
     pub(super) checkpoint_queue: BTreeSet<(Moment, LeaseId)>,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
-    pub(super) attached: BTreeMap<Bytes, LeaseId>,
+    pub(super) attached: Attached,
     pub(super) queue: BTreeSet<(Moment, LeaseId)>,
     /// The leases that were reported as expired and still exist, by their expiry.
     pub(super) revoking: BTreeSet<(Moment, LeaseId)>,

@@ -38,7 +38,7 @@ impl goldenscript::Runner for Runner {
                 lessor.restore(vec![row], self.now);
             }
             "grant" => writeln!(out, "{:?}", lessor.grant(lease, number()?, self.now))?,
-            "attach" => lessor.attach(lease, value.unwrap_or_default().into()),
+            "attach" => lessor.attach(lease, value.unwrap_or_default().as_bytes()),
             "detach" => lessor.detach(value.unwrap_or_default().as_bytes()),
             "keys" => writeln!(out, "{:?}", lessor.keys(lease))?,
             "remove" => writeln!(out, "{}", lessor.remove(lease))?,
@@ -105,6 +105,33 @@ fn renewals_move_a_lease_in_the_queue_once_for_many() {
     let late = now + Duration::from_millis(9_999);
     assert_eq!(lessor.expired(late, 10), Expired::default());
     assert_eq!(lessor.expired(now + Duration::from_secs(10), 10).leases, [LeaseId(1)]);
+}
+
+#[test]
+fn a_leased_key_is_counted_and_takes_less_than_half_as_much_as_its_slot_in_the_index() {
+    const KEYS: usize = 10_000;
+    let (lessor, id) = (Lessor::default(), LeaseId(i64::MAX));
+    lessor.grant(id, 10, Moment::default()).unwrap();
+    for number in 0..KEYS {
+        let key = format!("/registry/events/kube-system/web-frontend-7d9f8b6c5d.{number:06}");
+        lessor.attach(id, key.as_bytes());
+    }
+    assert!((10..28).contains(&(lessor.bytes() / KEYS)), "{} bytes", lessor.bytes());
+    assert!(lessor.remove(id));
+    assert_eq!(lessor.bytes(), 0);
+}
+
+#[test]
+fn loaded_keys_keep_only_leases_that_exist() {
+    let (lessor, mut attached) = (Lessor::default(), Attached::default());
+    let pairs = [("a", -1), ("a\0", 1), ("ab", -2), ("b", 2), ("b\0", -1)];
+    pairs.iter().for_each(|(key, id)| attached.set(key.as_bytes(), LeaseId(*id)));
+    let row = |id| leasepb::Lease { id, ttl: 10, remaining_ttl: 0 };
+    lessor.restore(vec![row(-1), row(2)], Moment::default());
+    lessor.restore_keys(attached);
+    let leases = pairs.map(|(key, _)| lessor.lease_of(key.as_bytes()).map(LeaseId::get));
+    assert_eq!(leases, [Some(-1), None, None, Some(2), Some(-1)]);
+    assert_eq!(lessor.keys(LeaseId(-1)).unwrap(), ["a", "b\0"]);
 }
 
 test_each_file::test_each_path! { in "./crates/core/store/testscripts/lease" as scripts => run_script }

@@ -193,7 +193,7 @@ fn skip_group(number: u64, rest: &mut &[u8]) -> Option<()> {
     Some(())
 }
 
-pub(super) fn varint(rest: &mut &[u8]) -> Option<u64> {
+pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
     // Fast path for tags and short lengths, which take a single byte.
     if let Some((byte, after)) = rest.split_first()
         && *byte < 0x80

@@ -165,19 +165,11 @@ impl<'a> Writer<'a> {
         let parts = Parts { key, create, modified: at.main, version, value, lease };
         let bytes = parts.to_row();
         self.change(at, false, bytes, found);
-        let old = match found {
-            Some(_) => self.lessor.lease_of(key).unwrap_or_default(),
-            None => LeaseId::default(),
-        };
-        if old == lease {
-            return;
-        }
-        // Otherwise revoking the old lease could delete a key that no longer belongs to it.
-        if old != LeaseId::default() {
-            self.lessor.detach(key);
-        }
         if lease != LeaseId::default() {
-            self.lessor.attach(lease, Bytes::copy_from_slice(key));
+            self.lessor.attach(lease, key);
+        } else if found.is_some_and(|found| found.is_leased) {
+            // Otherwise revoking the old lease would delete a key that no longer belongs to it.
+            self.lessor.detach(key);
         }
     }
 
@@ -274,7 +266,9 @@ impl<'a> Writer<'a> {
         self.change(at, true, row::tombstone(key), Some(found));
         mutant!(DeleteKeepsLease, return);
         // Otherwise revoking the lease would delete a later key of the same name.
-        self.lessor.detach(key);
+        if found.is_leased {
+            self.lessor.detach(key);
+        }
     }
 
     /// Executes a transaction atomically. If no client waits for the response, its ranges return

@@ -130,7 +130,8 @@ fn storage(page: &mut Page, scraped: &Scraped) {
     page.gauge("etcd_debugging_mvcc_compact_revision", help, view.compact_revision().get() as f64);
     let index = store.index_size();
     page.gauge("etcd_debugging_mvcc_keys_total", "Keys that currently exist.", index.live as f64);
-    page.gauge("quorate_index_bytes", "Estimated memory of the key index.", index.bytes() as f64);
+    let help = "Estimated memory of the key index and the leases.";
+    page.gauge("quorate_index_bytes", help, store.index_bytes() as f64);
     let (help, revision) =
         ("The revision of the users and roles.", store.auth().read(Auth::revision));
     page.gauge("etcd_debugging_auth_revision", help, revision as f64);
