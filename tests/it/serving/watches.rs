@@ -135,3 +135,35 @@ async fn a_blocked_websocket_takes_requests_and_ends_with_a_close_frame() {
     socket.write_all(&frame(CLOSE, "")).await.unwrap();
     member.wait_for_metric("etcd_debugging_mvcc_watcher_total 0").await;
 }
+
+/// The stream's queue overflows while the client does not read, and then the history is compacted.
+#[tokio::test]
+async fn a_lagging_watcher_survives_a_compaction_unless_its_client_stalls() {
+    const PUTS: usize = 400;
+    for stalls in [false, true] {
+        let contended_stall_max = Duration::from_millis(if stalls { 10 } else { 600_000 });
+        let member = Member::start(Capacities { contended_stall_max, ..Capacities::default() }, 0);
+        let client = member.connect().await;
+        let endpoint = Channel::from_shared(format!("http://{}", member.address())).unwrap();
+        let channel = endpoint.initial_stream_window_size(65_535).connect().await.unwrap();
+        let watching = rpc::Client::new(channel);
+        let opened = watching.streaming(&rpc::watch::WATCH, tokio_stream::once(create("a")));
+        let mut responses = opened.await.unwrap();
+        member.wait_for_metric("etcd_debugging_mvcc_watcher_total 1").await;
+        let mut revision = 0;
+        for _ in 0..PUTS {
+            revision = client.put("a", vec![b'x'; 20_000]).await;
+        }
+        let request = CompactionRequest { revision, physical: true };
+        client.call::<CompactionResponse>("Compact", &request).await.unwrap();
+        if stalls {
+            member.wait_for_metric("etcd_mvcc_db_open_read_transactions 1").await;
+        }
+        let (mut events, mut is_canceled) = (0, false);
+        while events < PUTS && !is_canceled {
+            let response = finishes(responses.message()).await.unwrap().unwrap();
+            (events, is_canceled) = (events + response.events.len(), response.canceled);
+        }
+        assert_eq!(is_canceled, stalls, "after {events} events");
+    }
+}

@@ -32,7 +32,7 @@ use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use store::Shared;
-use store::watch::{Drained, Filter, Queue, SubscriptionId, Watched};
+use store::watch::{Drained, Filter, Hold, Queue, SubscriptionId, Watched};
 
 mod delivery;
 mod early_progress;
@@ -74,6 +74,8 @@ struct Watcher {
     was_live: bool,
     /// The watcher's place in `behind`, while it has no subscription.
     turn: u64,
+    /// Keeps the history from `cursor` on, while the watcher is in `behind`.
+    hold: Option<Arc<Hold>>,
     /// The requested start revision; 0 means from now on.
     start: Revision,
     fragment: bool,
@@ -255,6 +257,7 @@ impl WatchStream {
             subscription: None,
             was_live: from >= current,
             turn: 0,
+            hold: None,
             start,
             fragment: request.fragment,
             was_busy: false,
@@ -305,6 +308,7 @@ impl WatchStream {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
         self.turns += 1;
         watcher.turn = self.turns;
+        watcher.hold.get_or_insert_with(|| self.shared.hub().hold());
         self.behind.insert((watcher.turn, id));
     }
 

@@ -743,7 +743,7 @@ fn a_watcher_resumes_by_the_last_response_that_it_got() {
 fn a_large_revision_is_read_in_slices_and_never_sent_in_part() {
     let mut member = Member::new();
     member.txn((0..20_000).map(|number| put(&format!("all/{number}"), "")).collect());
-    let [mut complete, mut overtaken] = [(); 2].map(|()| {
+    let [mut complete, mut overtaken, mut stalled] = [(); 3].map(|()| {
         let mut session = session(&member.shared());
         session.handle(watch_prefix("all", 2));
         assert_eq!(show(&slice(&mut session)), ["0 @2 created c0 e0 "]);
@@ -753,7 +753,9 @@ fn a_large_revision_is_read_in_slices_and_never_sent_in_part() {
     assert_eq!(show(&drain(&mut complete)), ["0 @2  c0 e20000 "]);
     member.txn(vec![put("other", "")]);
     member.compact(3);
-    assert_eq!(show(&drain(&mut overtaken)), ["0 @0 canceled c3 e0 "]);
+    stalled.release_history();
+    assert_eq!(show(&drain(&mut overtaken)), ["0 @3  c0 e20000 "]);
+    assert_eq!(show(&drain(&mut stalled)), ["0 @0 canceled c3 e0 "]);
 }
 
 #[test]
@@ -895,5 +897,83 @@ fn a_long_history_does_not_hold_up_other_lagging_watchers() {
         let sizes = Vec::from_iter(responses[2..].iter().map(|it| it.events.len()));
         assert!(sizes.len() == 7 && sizes[..3].contains(&1), "{sizes:?}");
         assert_eq!(revisions_by_watcher(&responses)[&0], Vec::from_iter(2..=6_001));
+    }
+}
+
+/// Overwrites one key, so that a compaction removes all but the last of these rows.
+fn overwrite(member: &mut Member, times: usize, value: &str) {
+    (0..times).for_each(|_| member.txn(vec![put("all/", value)]));
+}
+
+/// Compacts all history, and returns the view that a lagging watcher would need.
+fn compact_all(member: &mut Member) -> std::sync::Weak<store::View> {
+    let before = Arc::downgrade(&member.shared().view());
+    member.compact(member.revision().0);
+    member.commit();
+    before
+}
+
+#[test]
+fn a_lagging_watcher_that_reads_survives_compactions() {
+    // It was live or began in the history. Without memory, its events are references.
+    for (start, memory) in [(0, usize::MAX), (2, usize::MAX), (0, 0), (2, 0)] {
+        let (mut member, value) = (Member::new(), "v".repeat(4_000));
+        member.shared().hub().memory().set_limit(memory);
+        let mut session = session(&member.shared());
+        overwrite(&mut member, if start == 0 { 0 } else { 2 }, "");
+        session.handle(watch_prefix("all", start));
+        let (mut responses, mut views) = (Vec::new(), Vec::new());
+        for _ in 0..3 {
+            overwrite(&mut member, 700, &value);
+            views.push(compact_all(&mut member));
+            responses.extend(slice(&mut session));
+        }
+        assert!(session.is_behind());
+        // The views that are retained for one watcher do not revive history for a new one.
+        session.handle(watch_prefix("all", member.revision().0 - 1));
+        responses.extend(drain(&mut session));
+        let canceled = responses.iter().filter(|it| it.canceled).map(|it| it.watch.0);
+        assert_eq!(Vec::from_iter(canceled), [1]);
+        assert_eq!(revisions_by_watcher(&responses)[&0], Vec::from_iter(2..=member.revision().0));
+        let headers = responses.iter().filter(|it| !it.canceled).map(|it| it.revision);
+        assert!(headers.is_sorted());
+        drop(responses);
+        assert!(views.iter().all(|view| view.strong_count() == 0));
+    }
+}
+
+#[test]
+fn a_lagging_watcher_is_canceled_once_its_view_is_released() {
+    let causes: [fn(&mut Member, &mut WatchStream); 4] = [
+        |_, session| session.release_history(),
+        |member, _| member.shared().hub().release_views(Moment::default(), |_, _| true),
+        |member, _| {
+            for _ in 0..8 {
+                overwrite(member, 1, "");
+                compact_all(member);
+            }
+        },
+        |member, _| {
+            member.cut_off();
+            overwrite(member, 1, "");
+            member.install();
+        },
+    ];
+    for (cause, knows_lag) in causes.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut member = Member::new();
+        let mut session = session(&member.shared());
+        session.handle(watch_prefix("all", 0));
+        overwrite(&mut member, 200, "");
+        let mut responses = if knows_lag { session.take_responses(Waker::noop()) } else { vec![] };
+        let view = compact_all(&mut member);
+        assert_eq!(view.strong_count(), 1);
+        cause(&mut member, &mut session);
+        assert_eq!(view.strong_count(), 0);
+        responses.extend(drain(&mut session));
+        assert_eq!(revisions_by_watcher(&responses)[&0], Vec::from_iter(2..130));
+        assert_eq!(
+            responses.last().unwrap().compact_revision,
+            member.shared().view().compact_revision()
+        );
     }
 }

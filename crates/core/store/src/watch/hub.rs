@@ -24,7 +24,7 @@ use super::event::{Filter, encode_event};
 use super::events::{Event, Events};
 use super::intervals::{Interval, Intervals};
 use super::memory::EventMemory;
-use super::pin::{Pin, Pins};
+use super::pin::{Hold, Pin, Pins};
 use super::queue::{Batch, Drained, Lagging, Queue, Waiting};
 use super::stored::Stored;
 use crate::mvcc::{Change, RevKey, View};
@@ -192,6 +192,11 @@ impl Hub {
         Arc::clone(&self.pins.lock().current)
     }
 
+    /// A hold on the history that is not compacted yet.
+    pub fn hold(&self) -> Arc<Hold> {
+        Arc::clone(&self.pins.lock().hold)
+    }
+
     /// Keeps `view` for the unsent events, because the next view may lack their rows.
     pub(crate) fn keep_view(&self, view: Arc<View>) {
         self.pins.lock().keep(self.memory.charge(view.memtable_bytes(), view));
@@ -279,7 +284,7 @@ impl Hub {
             match self.collect(view, changes, has_more) {
                 Ok(matched) => matched.into_iter().for_each(|(to, lists)| self.deliver(to, lists)),
                 // An affected stream hits the same damage when it reads history, and reports it.
-                Err(_) => self.state.lock().evict_all(revision),
+                Err(_) => self.evict_all(&mut self.state.lock(), revision),
             }
             state = self.state.lock();
         }
@@ -309,7 +314,7 @@ impl Hub {
             if matches > MATCHES_MAX && groups.len() > OVERLAPS_MAX && self.memory.is_scarce() {
                 let surplus = groups.drain(OVERLAPS_MAX..).map(|it| &state.groups[&it].members);
                 let ids = surplus.flat_map(BTreeMap::keys).copied().collect();
-                state.evict(ids, change.at.main);
+                self.evict(&mut state, ids, change.at.main);
             }
             for group in &groups {
                 matched.entry(*group).or_insert_with(|| state.variants(*group));
@@ -361,7 +366,23 @@ impl Hub {
                 lagging.push(subscription);
             }
         }
-        state.evict(lagging, revision);
+        self.evict(state, lagging, revision);
+    }
+
+    /// Ends subscriptions, and tells their streams to read history from revision `missed`.
+    fn evict(&self, state: &mut State, ids: Vec<SubscriptionId>, missed: Revision) {
+        state.lagging_total += ids.len() as u64;
+        for subscription in ids {
+            if let Some(Subscription { queue, watch, from, .. }) = state.remove(subscription) {
+                let from = from.max(missed);
+                queue.push_lagging(Lagging { watch, subscription, from }, self.hold());
+            }
+        }
+    }
+
+    fn evict_all(&self, state: &mut State, missed: Revision) {
+        let ids = state.subscriptions.keys().copied().collect();
+        self.evict(state, ids, missed);
     }
 
     /// Subscribes a watcher that has been sent all events below revision `from`, which may be a
@@ -393,7 +414,9 @@ impl Hub {
         let mut state = self.state.lock();
         assert!(revision >= state.revision, "revisions must not decrease");
         let previous = std::mem::replace(&mut state.revision, revision);
-        state.evict_all(previous.next());
+        self.evict_all(&mut state, previous.next());
+        // History is not read from the replaced state, which may be damaged or lack its index.
+        self.pins.lock().unlink();
         self.finish_revision(&mut state);
     }
 
@@ -440,20 +463,6 @@ impl State {
     fn groups_of(&self, key: &Bytes, groups: &mut Vec<GroupId>) {
         groups.extend(self.by_scope.get(&Scope::Key(key.clone())).copied());
         self.ranges.stab(key, &mut |group| groups.push(group));
-    }
-
-    /// Ends subscriptions, and tells their streams to read history from revision `missed`.
-    fn evict(&mut self, ids: Vec<SubscriptionId>, missed: Revision) {
-        self.lagging_total += ids.len() as u64;
-        for subscription in ids {
-            if let Some(Subscription { queue, watch, from, .. }) = self.remove(subscription) {
-                queue.push_lagging(Lagging { watch, subscription, from: from.max(missed) });
-            }
-        }
-    }
-
-    fn evict_all(&mut self, missed: Revision) {
-        self.evict(self.subscriptions.keys().copied().collect(), missed);
     }
 
     /// An empty list for each variant among the members of a group.

@@ -36,6 +36,6 @@ pub use events::{Event, Events, Position};
 pub use hub::{Behind, Hub, SubscriptionId, Watched};
 pub use matcher::Matcher;
 pub use memory::{EVENT_OVERHEAD_BYTES, EventMemory};
-pub use pin::Pin;
+pub use pin::{Hold, Pin};
 pub use queue::{Batch, Drained, Lagging, Queue};
 pub use stored::Stored;

@@ -1,12 +1,20 @@
 //! Keeps the rows of unsent events readable across a compaction, for a limited time.
 //!
-//! *Invariants.* All references that are made between two compactions share one pin. They read the
-//! newest view, and hold no pages, until the second compaction gives the pin the view before it.
+//! ```text
+//!  lagging watcher ─► hold ───────────► hold ───────────► the current hold
+//!                      │ compaction 1    │ compaction 2
+//!       references ─► pin ─► view       pin ─► view
+//! ```
+//!
+//! *Invariants.*
+//! 1. All references that are made between two compactions share one pin. They read the newest
+//!    view, and hold no pages, until the second compaction gives the pin the view before it.
+//! 2. A hold links only to a pin that has a view, so a chain has at most [`VIEWS_MAX`] links.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::Moment;
+use base::{Moment, Revision};
 
 use super::memory::Charged;
 use crate::sync::Mutex;
@@ -26,6 +34,44 @@ pub struct Pin {
 pub(super) struct Retained {
     view: Charged<Arc<View>>,
     unread_since: Option<Moment>,
+    /// The hold that links to the pin.
+    hold: Weak<Hold>,
+}
+
+impl Retained {
+    fn unlink(&self) {
+        drop(self.hold.upgrade().and_then(|hold| hold.link.lock().take()));
+    }
+}
+
+impl Drop for Retained {
+    fn drop(&mut self) {
+        self.unlink();
+    }
+}
+
+/// Keeps the history for a lagging watcher across all compactions after the hold was taken.
+#[derive(Debug, Default)]
+pub struct Hold {
+    /// The pin of the next compaction, and the hold for those after it.
+    link: Mutex<Option<(Arc<Pin>, Arc<Self>)>>,
+}
+
+impl Hold {
+    /// The newest retained view that has `revision`, with its pin and the hold that links to it.
+    /// This counts as a read of every view in the chain, because the watcher will need them too.
+    pub fn find(self: &Arc<Self>, revision: Revision) -> Option<(Arc<View>, Arc<Pin>, Arc<Self>)> {
+        let (mut hold, mut found) = (Arc::clone(self), None);
+        loop {
+            let Some((pin, next)) = hold.link.lock().clone() else { return found };
+            let has_revision =
+                |view: &Arc<View>| (view.compact_revision()..=view.revision()).contains(&revision);
+            if let Some(view) = pin.view().ok().filter(has_revision) {
+                found = Some((view, pin, hold));
+            }
+            hold = next;
+        }
+    }
 }
 
 impl Pin {
@@ -43,25 +89,38 @@ impl Pin {
 /// The pins of a store.
 pub(super) struct Pins {
     pub(super) current: Arc<Pin>,
+    pub(super) hold: Arc<Hold>,
     /// The pins that have a view, oldest first.
     pub(super) earlier: Vec<Weak<Pin>>,
 }
 
 impl Pins {
     pub(super) fn new(store: Weak<Shared>) -> Self {
-        Self { current: Arc::new(Pin { store, retained: Mutex::new(None) }), earlier: Vec::new() }
+        let current = Arc::new(Pin { store, retained: Mutex::new(None) });
+        Self { current, hold: Arc::default(), earlier: Vec::new() }
     }
 
-    /// Gives `view` to the existing references, and starts a new pin.
+    /// Gives `view` to the existing references and holds, and starts a new pin and hold.
     pub(super) fn keep(&mut self, view: Charged<Arc<View>>) {
-        *self.current.retained.lock() = Some(Retained { view, unread_since: None });
+        let hold = Arc::downgrade(&self.hold);
+        *self.current.retained.lock() = Some(Retained { view, unread_since: None, hold });
         self.earlier.push(Arc::downgrade(&self.current));
-        self.current = Self::new(self.current.store.clone()).current;
+        let Self { current, hold, .. } = Self::new(self.current.store.clone());
+        let pin = std::mem::replace(&mut self.current, current);
+        *self.hold.link.lock() = Some((pin, Arc::clone(&hold)));
+        self.hold = hold;
         self.earlier.retain(|pin| pin.strong_count() > 0);
         if self.earlier.len() > VIEWS_MAX
             && let Some(oldest) = self.earlier.remove(0).upgrade()
         {
             *oldest.retained.lock() = None;
+        }
+    }
+
+    /// Takes all views from the holds, and leaves them to the references.
+    pub(super) fn unlink(&self) {
+        for pin in self.earlier.iter().filter_map(Weak::upgrade) {
+            pin.retained.lock().iter().for_each(Retained::unlink);
         }
     }
 

@@ -4,6 +4,7 @@
 //! lists a subscription at most once, because the hub ends those that it adds there.
 
 use std::collections::VecDeque;
+use std::mem::replace;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -13,6 +14,7 @@ use base::{Revision, WatchId};
 use super::events::Events;
 use super::hub::SubscriptionId;
 use super::memory::{Charged, EventMemory};
+use super::pin::Hold;
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 
 /// The most revisions that may be queued for a stream. etcd's `chanBufLen` counts batches.
@@ -49,6 +51,8 @@ pub struct Drained {
     pub batches: VecDeque<Batch>,
     /// The watchers that must catch up from history.
     pub lagging: Vec<Lagging>,
+    /// Keeps the history that the watchers in `lagging` have missed.
+    pub hold: Option<Arc<Hold>>,
     /// The memory of `batches`, once they are more than a single watcher can have.
     charge: Option<Charged<()>>,
 }
@@ -104,6 +108,12 @@ impl Queue {
         self.state.lock().take(&self.waiting)
     }
 
+    /// Replaces [`Drained::hold`], if the queue has one.
+    pub fn replace_hold(&self, hold: &Arc<Hold>) {
+        let _released =
+            self.state.lock().drained.hold.as_mut().map(|it| replace(it, Arc::clone(hold)));
+    }
+
     /// Adds a batch, or returns false when the queue is full or would exceed `bytes_max`.
     pub(super) fn push(&self, batch: Batch, bytes_max: usize, memory: &Arc<EventMemory>) -> bool {
         let bytes = batch.events.encoded_len();
@@ -137,8 +147,9 @@ impl Queue {
         wake(self.state.lock());
     }
 
-    pub(super) fn push_lagging(&self, lagging: Lagging) {
+    pub(super) fn push_lagging(&self, lagging: Lagging, hold: Arc<Hold>) {
         let mut state = self.state.lock();
+        state.drained.hold.get_or_insert(hold);
         state.drained.lagging.push(lagging);
         wake(state);
     }

@@ -163,7 +163,8 @@ impl World {
             }
         }
         if (60..64).contains(&fate) {
-            // Memory is short. The client must not notice what that drops.
+            // The client stalls while memory is short. It must not notice the dropped cache.
+            session.release_history();
             session.drop_cache();
         }
         if now >= watcher.ticks_at {

@@ -193,7 +193,7 @@ fn are_complete(watching: &Watching, from: i64, last: i64) -> Result<usize, Fail
 }
 
 /// Varies whether the compaction happens before the stream is read again, after a few reads, or
-/// between two slices of history.
+/// between two slices of history. Only the first stream stalls, and so loses its history.
 fn overtaken(seed: u64) -> Report {
     each(
         seed,
@@ -219,9 +219,12 @@ fn overtaken(seed: u64) -> Report {
                 physical: true,
             }))?;
             let last = world.put_many(5, "newest")?;
+            if *variant == 0 {
+                watching.session.release_history();
+            }
             world.read_all(&mut watching)?;
             let overtaken = are_complete(&watching, from, last)?;
-            ensure(*variant != 0 || overtaken > 0, || "no watcher was canceled".to_owned())?;
+            ensure((*variant == 0) == (overtaken > 0), || format!("{overtaken} were canceled"))?;
             world.put("later", "")?;
             world.read_all(&mut watching)?;
             are_complete(&watching, from, last + 1)?;

@@ -50,7 +50,9 @@ impl WatchStream {
                     access => self.take_events(access),
                 }
             } else if let Some(Lagging { watch, subscription, from }) = self.live.lagging.pop() {
+                let hold = self.live.hold.clone();
                 if let Some(watcher) = self.subscriber(watch, subscription) {
+                    watcher.hold = hold;
                     watcher.cursor = watcher.cursor.max(from);
                     (watcher.was_live, watcher.subscription) = (true, None);
                     self.fall_behind(watch);
@@ -87,6 +89,17 @@ impl WatchStream {
         }
         self.live.lagging = [std::mem::take(&mut self.live).lagging, queued.lagging].concat();
         self.pass = None;
+    }
+
+    /// Stops keeping the history that is already compacted, because the client does not read.
+    pub fn release_history(&mut self) {
+        let newest = self.shared.hub().hold();
+        self.queue.replace_hold(&newest);
+        let held = self.watchers.values_mut().filter_map(|watcher| watcher.hold.as_mut());
+        for hold in held.chain(&mut self.live.hold).chain(self.pass.as_mut().map(|it| &mut it.hold))
+        {
+            hold.clone_from(&newest);
+        }
     }
 
     /// Whether the hub has queued all events up to `revision`. If not, it will wake the waker of

@@ -2,7 +2,8 @@
 //! have waited longest. As in etcd, they take turns: one that got a response leaves the pass.
 //!
 //! *Invariants.* A pass moves no cursor, so it can be dropped at any time. Events are grouped into
-//! responses as in etcd. Only a watcher that was once up to date gets smaller responses.
+//! responses as in etcd. Only a watcher that was once up to date gets smaller responses. A
+//! compaction cancels a watcher only if the watcher's [`Hold`] has no view with its cursor.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use base::mutant;
 use base::{Revision, WatchId};
 use bytes::Bytes;
-use store::watch::{EVENT_OVERHEAD_BYTES, Event, EventMemory, Events, Matcher, Pin, Watched};
+use store::watch::{EVENT_OVERHEAD_BYTES, Event, EventMemory, Events, Hold, Matcher, Pin, Watched};
 use store::{Change, ReadError, RevKey, Shared, View};
 
 use super::reader::Reader;
@@ -54,6 +55,8 @@ pub(super) struct Pass {
     next: RevKey,
     /// The pass ends after this revision, so that other watchers get their turn.
     until: Revision,
+    /// The hold of the watcher with the lowest cursor.
+    pub(super) hold: Arc<Hold>,
 }
 
 /// Collects the next response for watchers that agree in keys, options and cursor.
@@ -152,10 +155,11 @@ impl WatchStream {
             if !self.read.is_empty() || !self.is_behind() {
                 break;
             }
-            let (view, pin) = newest(&self.shared);
-            let Some(mut pass) = self.pass.take().or_else(|| self.begin_pass(&view)) else { break };
-            self.read_slice(&mut pass, &view, &pin)?;
-            if pass.next.main > pass.until || pass.next.main < view.compact_revision() {
+            // The hold comes first, so that it covers every compaction that the view lacks.
+            let (hold, (view, pin)) = (self.shared.hub().hold(), newest(&self.shared));
+            let pass = self.pass.take().or_else(|| self.begin_pass(&view, &hold));
+            let Some(mut pass) = pass else { break };
+            if !self.read_slice(&mut pass, &view, &pin)? || pass.next.main > pass.until {
                 // Subscribing before the last slice ends the race with writes, however many join.
                 for place in pass.collectors.iter().flat_map(|it| &it.watchers) {
                     if pass.next.main > view.revision() && self.behind.contains(place) {
@@ -173,8 +177,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Chooses the watchers of the next pass, and cancels those whose cursor is compacted.
-    fn begin_pass(&mut self, view: &View) -> Option<Pass> {
+    /// Chooses the watchers of the next pass, and cancels those whose history is gone.
+    fn begin_pass(&mut self, view: &View, hold: &Arc<Hold>) -> Option<Pass> {
         let (compact_revision, mut collectors) = (view.compact_revision(), Vec::new());
         let mut numbers = BTreeMap::new();
         for (turn, id) in Vec::from_iter(self.behind.iter().copied().take(PASS_WATCHERS_MAX)) {
@@ -182,7 +186,11 @@ impl WatchStream {
             mutant!(WatchSkipsCompacted, watcher.cursor = watcher.cursor.max(compact_revision));
             let (watched, from, was_live) =
                 (watcher.watched.clone(), watcher.cursor, watcher.was_live);
-            if from < compact_revision {
+            watcher.hold = match from < compact_revision {
+                true => watcher.hold.take().and_then(|it| it.find(from)).map(|(.., hold)| hold),
+                false => Some(Arc::clone(hold)),
+            };
+            if watcher.hold.is_none() {
                 self.cancel(Response { compact_revision, ..Response::new(id, Revision(0)) });
                 continue;
             }
@@ -192,20 +200,28 @@ impl WatchStream {
             });
             collectors[number].watchers.push((turn, id));
         }
-        let next = RevKey::first_of(collectors.iter().map(|it| it.from).min()?);
+        let lowest = collectors.iter().min_by_key(|it| it.from)?;
+        let next = RevKey::first_of(lowest.from);
+        let hold = self.watchers[&lowest.watchers.first()?.1].hold.clone()?;
         let (matcher, reader) = (matcher(&collectors), Reader::new(ranges(&collectors)));
-        Some(Pass { collectors, matcher, reader, next, until: view.revision() })
+        Some(Pass { collectors, matcher, reader, next, until: view.revision(), hold })
     }
 
+    /// Reads from `view`, or else from a retained view. Returns false if no view has the slice.
     fn read_slice(
         &mut self,
         pass: &mut Pass,
-        view: &View,
+        view: &Arc<View>,
         pin: &Arc<Pin>,
-    ) -> Result<(), ReadError> {
-        if !(view.compact_revision()..=view.revision()).contains(&pass.next.main) {
-            return Ok(());
+    ) -> Result<bool, ReadError> {
+        let (current, mut view, mut pin) = (view.revision(), Arc::clone(view), Arc::clone(pin));
+        if pass.next.main > current {
+            return Ok(true);
+        } else if pass.next.main < view.compact_revision() {
+            let Some(retained) = pass.hold.find(pass.next.main) else { return Ok(false) };
+            (view, pin, pass.hold) = retained;
         }
+        let (view, pin) = (&*view, &pin);
         let (shared, collectors, mut found) =
             (Arc::clone(&self.shared), &mut pass.collectors, Vec::new());
         let (hub, memory) = (shared.hub(), shared.hub().memory());
@@ -220,7 +236,7 @@ impl WatchStream {
                     continue;
                 }
                 if collector.newest.as_ref().is_some_and(|(newest, _)| *newest < revision) {
-                    collector.close_revision(self, view.revision());
+                    collector.close_revision(self, current);
                 }
                 let (_, events) = collector.newest.get_or_insert((revision, Events::default()));
                 let Watched { filter, prev_kv, .. } = collector.watched;
@@ -239,7 +255,7 @@ impl WatchStream {
             }
             Ok(matches * size_of::<Event>() + held_bytes - held_before)
         })?;
-        Ok(())
+        Ok(true)
     }
 
     /// Leaves watchers to a later pass: those just served if others wait, and those beyond memory.
@@ -271,7 +287,11 @@ impl WatchStream {
         for mut collector in pass.collectors {
             collector.finish(self, pass.next.main, current);
             for (turn, id) in collector.watchers {
-                if pass.next.main > current && self.watchers[&id].subscription.is_some() {
+                if pass.next.main > current
+                    && let Some(watcher) = self.watchers.get_mut(&id)
+                    && watcher.subscription.is_some()
+                {
+                    watcher.hold = None;
                     self.behind.remove(&(turn, id));
                 } else {
                     self.fall_behind(id);

@@ -201,6 +201,7 @@ impl Watch<'_> {
                     consume_budget().await;
                 }
                 () = &mut stall => {
+                    self.session.release_history();
                     if memory.is_full() {
                         self.session.drop_cache();
                     }

@@ -103,6 +103,7 @@ fn the_responses_of_a_real_member_pass() {
                         ask(session, RequestUnion::ProgressRequest(WatchProgressRequest {}));
                     }
                     6 => session.drop_cache(),
+                    7 => session.release_history(),
                     _ => continue,
                 }
                 take(session, stream);
