@@ -31,7 +31,7 @@ initial-cluster-state: new
 initial-cluster-token: etcd-cluster-1
 
 ## Give up the older history rather than reject writes.
-auto-compaction-when-full: true
+#auto-compaction-when-full: true
 
 ## SIGHUP applies changes to the keys of this paragraph without a restart.
 auto-compaction-mode: periodic

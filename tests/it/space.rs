@@ -4,18 +4,19 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, LeaseGrantRequest,
-    LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest, request_op,
+    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest,
+    RequestOp, StatusRequest, TxnRequest, request_op,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::process::Server;
 
 /// The maximum time until writes are accepted again.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Longer than a member needs to clear an alarm.
 const STAYS: Duration = Duration::from_secs(2);
 
@@ -84,15 +85,16 @@ impl Full {
     }
 
     async fn delete_all(&self) -> i64 {
-        self.delete("k", "l").await
-    }
-
-    async fn delete(&self, key: &'static str, range_end: &'static str) -> i64 {
-        let (key, range_end) = (key.into(), range_end.into());
+        let (key, range_end) = ("k".into(), "l".into());
         let request = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
         let response = self.client.unary(&rpc::kv::DELETE_RANGE, &request).await.unwrap();
         assert!(response.deleted > 0);
         response.header.unwrap().revision
+    }
+
+    async fn compact(&self, revision: i64) {
+        let compaction = CompactionRequest { revision, physical: true };
+        self.client.unary(&rpc::kv::COMPACT, &compaction).await.unwrap();
     }
 
     /// Waits for long enough, and checks that the member still has its alarm and all history.
@@ -121,25 +123,48 @@ impl Full {
 }
 
 #[tokio::test]
-async fn deleted_keys_make_room_without_an_operator() {
+async fn a_full_member_keeps_its_history_and_clears_its_alarm_after_a_compaction() {
     let full = Full::start(&[]).await;
-    full.put("small", 1).await.unwrap_err();
-    full.delete_all().await;
+    let revision = full.delete_all().await;
+    full.stays_full().await;
+    let full = full.restart().await;
+    full.stays_full().await;
+    full.compact(revision).await;
     full.accepts_soon().await;
     assert!(full.alarm(AlarmAction::Get, 0).await.is_empty());
 }
 
 #[tokio::test]
-async fn deletes_as_large_as_the_quota_keep_no_alarm() {
-    let full = Full::with_names_only(&[]).await;
+async fn deleted_keys_make_room_without_an_operator() {
+    let full = Full::start(&["--auto-compaction-when-full"]).await;
+    full.put("small", 1).await.unwrap_err();
     full.delete_all().await;
     full.accepts_soon().await;
-    full.restart().await.put("large", 1_000_000).await.unwrap();
+}
 
-    let full = Full::with_names_only(&["--auto-compaction-retention=0"]).await;
-    let compaction = CompactionRequest { revision: full.delete_all().await, physical: true };
-    full.client.unary(&rpc::kv::COMPACT, &compaction).await.unwrap();
+#[tokio::test]
+async fn deletes_as_large_as_the_quota_keep_no_alarm() {
+    let full = Full::with_names_only(&[]).await;
+    full.compact(full.delete_all().await).await;
     full.accepts_soon().await;
+    full.restart().await.put("large", 1_000_000).await.unwrap();
+}
+
+/// Concurrent puts pass the check before their proposal, and exceed the quota once applied.
+#[tokio::test]
+async fn a_put_is_refused_for_space_only_if_it_is_not_applied() {
+    let member = Full::open(tempfile::tempdir().unwrap(), &[]).await;
+    let mut puts = JoinSet::new();
+    for number in 0..60 {
+        let (key, value) = (format!("k{number}").into(), vec![b'x'; 200_000].into());
+        let (client, put) = (member.client.clone(), PutRequest { key, value, ..<_>::default() });
+        puts.spawn(async move { client.unary(&rpc::kv::PUT, &put).await });
+    }
+    let answered = puts.join_all().await.iter().flatten().count();
+    let (key, range_end) = ("k".into(), "l".into());
+    let all = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
+    assert_eq!(member.client.unary(&rpc::kv::RANGE, &all).await.unwrap().count, answered as i64);
+    member.put("large", 1_000_000).await.unwrap_err();
 }
 
 #[tokio::test]
@@ -150,7 +175,7 @@ async fn an_alarm_without_a_deletion_stays_and_so_does_one_that_a_client_raised(
     full.alarm(AlarmAction::Activate, other).await;
     tokio::time::sleep(STAYS).await;
     assert_eq!(full.alarm(AlarmAction::Get, 0).await.len(), 2);
-    full.delete_all().await;
+    full.compact(full.delete_all().await).await;
     tokio::time::sleep(STAYS).await;
     assert_eq!(full.alarm(AlarmAction::Get, 0).await, [other], "{own:?} has ended");
     full.put("small", 1).await.unwrap_err();
@@ -162,62 +187,11 @@ async fn an_alarm_without_a_deletion_stays_and_so_does_one_that_a_client_raised(
 async fn etcds_manual_way() {
     let full = Full::start(&["--auto-disarm-nospace=false"]).await;
     let [own] = full.alarm(AlarmAction::Get, 0).await[..] else { panic!("not one alarm") };
-    let revision = full.delete_all().await;
-    let compaction = CompactionRequest { revision, physical: true };
-    full.client.unary(&rpc::kv::COMPACT, &compaction).await.unwrap();
+    full.compact(full.delete_all().await).await;
     tokio::time::sleep(STAYS).await;
     full.put("small", 1).await.unwrap_err();
     full.alarm(AlarmAction::Deactivate, own).await;
     full.put("small", 1).await.unwrap();
-}
-
-#[tokio::test]
-async fn deletions_from_before_the_alarm_and_small_ones_remove_no_history() {
-    let member = Full::open(tempfile::tempdir().unwrap(), &[]).await;
-    member.put("old", 1_000_000).await.unwrap();
-    member.delete("old", "").await;
-    let full = member.fill().await;
-    full.delete("k00", "").await;
-    full.stays_full().await;
-    // Deletions from before the alarm must not clear it, even if a stale alarm file names an older
-    // revision.
-    std::fs::write(full.directory.path().join("m.etcd/member/quota-alarm"), "1\n").unwrap();
-    full.restart().await.stays_full().await;
-}
-
-#[tokio::test]
-async fn keys_that_end_with_their_lease_remove_no_history() {
-    let member = Full::open(tempfile::tempdir().unwrap(), &[]).await;
-    member
-        .client
-        .unary(&rpc::lease::LEASE_GRANT, &LeaseGrantRequest { id: 7, ttl: 600 })
-        .await
-        .unwrap();
-    let (key, value) = ("leased".into(), vec![b'x'; 1_000_000].into());
-    let put = PutRequest { key, value, lease: 7, ..PutRequest::default() };
-    member.client.unary(&rpc::kv::PUT, &put).await.unwrap();
-    let full = member.fill().await;
-    full.client.unary(&rpc::lease::LEASE_REVOKE, &LeaseRevokeRequest { id: 7 }).await.unwrap();
-    full.stays_full().await;
-}
-
-#[tokio::test]
-async fn an_explicit_retention_of_zero_keeps_all_history() {
-    let full = Full::start(&["--auto-compaction-retention=0"]).await;
-    full.delete_all().await;
-    full.stays_full().await;
-}
-
-#[tokio::test]
-async fn deletions_before_and_after_a_restart_add_up() {
-    let full = Full::start(&[]).await;
-    full.delete("k00", "").await;
-    full.stays_full().await;
-    assert!(full.directory.path().join("m.etcd/member/quota-alarm").exists());
-    let full = full.restart().await;
-    full.stays_full().await;
-    full.delete("k01", "k04").await;
-    full.accepts_soon().await;
 }
 
 #[tokio::test]

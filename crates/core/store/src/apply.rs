@@ -4,7 +4,7 @@
 //!  entry ─► new? ─► root only? ─► CORRUPT? ─► NOSPACE? ─► permitted? ─► apply the request
 //! ```
 //!
-//! A request that exceeds this member's quota is still applied, but is answered with `NoSpace`.
+//! A request that exceeds this member's quota is applied, gets its result, and raises the alarm.
 //!
 //! *Invariants.*
 //! 1. Entries arrive without gaps. An entry at or below the consistent index changes nothing.
@@ -283,20 +283,18 @@ impl Store {
         if let Some(result) = self.apply_cluster(request, applied) {
             return result;
         }
-        let no_space_before = self.shared.is_raised(AlarmType::Nospace);
         applied.result = match self.refusal(request) {
             Err(error) => Err(error),
             Ok(()) => {
-                let fits = self.fits_quota(request);
-                match self.apply_request(request, applied, now)? {
-                    // The request was applied anyway: the quota is local to this member, but the
-                    // state must be the same on all members.
-                    Ok(_) if !fits => Err(ApplyError::NoSpace),
-                    result => result,
-                }
+                // The request is applied anyway: the quota is local to this member, but the state
+                // must be the same on all members.
+                let raises =
+                    !self.fits_quota(request) && !self.shared.is_raised(AlarmType::Nospace);
+                let result = self.apply_request(request, applied, now)?;
+                applied.raise_no_space = raises && result.is_ok();
+                result
             }
         };
-        applied.raise_no_space = applied.result == Err(ApplyError::NoSpace) && !no_space_before;
         Ok(())
     }
 

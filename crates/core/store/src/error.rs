@@ -30,7 +30,7 @@ pub enum ApplyError {
     /// The requested revision has not been written yet.
     #[error("required revision is a future revision")]
     FutureRevision,
-    /// A `NOSPACE` alarm or this member's quota forbids a request that needs space.
+    /// A `NOSPACE` alarm forbids a request that needs space.
     #[error("database space exceeded")]
     NoSpace,
     /// A `CORRUPT` alarm is active.

@@ -12,7 +12,7 @@
 //! *Absent.* Certificates and keys, which are reloaded automatically when their files change.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use base::Retention;
@@ -35,7 +35,6 @@ pub(crate) struct Live {
     pub(crate) thresholds: Arc<Thresholds>,
     quota_backend_bytes: AtomicI64,
     retention: watch::Sender<Option<Retention>>,
-    is_retention_given: AtomicBool,
 }
 
 impl Live {
@@ -54,7 +53,6 @@ impl Live {
         };
         self.thresholds.set(config.warning_apply_duration, slow_request);
         self.quota_backend_bytes.store(config.quota_backend_bytes, Ordering::Relaxed);
-        self.is_retention_given.store(config.is_retention_given, Ordering::Relaxed);
         self.retention.send_if_modified(|now| std::mem::replace(now, retention) != retention);
         Ok(())
     }
@@ -62,11 +60,6 @@ impl Live {
     /// The value of `--quota-backend-bytes`; 0 means the default quota.
     pub(crate) fn quota_backend_bytes(&self) -> i64 {
         self.quota_backend_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Whether `--auto-compaction-retention` was set explicitly, even if it keeps all history.
-    pub(crate) fn is_retention_given(&self) -> bool {
-        self.is_retention_given.load(Ordering::Relaxed)
     }
 
     /// Subscribes to the retention setting of automatic compaction.

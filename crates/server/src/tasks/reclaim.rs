@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use base::Revision;
-use node::requests::Rejected;
 use node::requests::reclaim::{INTERVAL, QuotaAlarm, Reclaimer, Space, Step};
 
 use crate::resources::periodic::Ticker;
@@ -27,7 +26,7 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
         ticker.tick().await;
         let mut space = None;
         if alarm.needs_update(&core.store) {
-            // The update reads history and writes a file, so it runs on a blocking thread.
+            // The update may write a file, so it runs on a blocking thread.
             let (core, file) = (Arc::clone(&core), file.clone());
             let updated =
                 tokio::task::spawn_blocking(move || (update(&core, &mut alarm, &file), alarm));
@@ -39,13 +38,8 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
         let Some(step) = step else { continue };
         match core.propose(step.request(core.member.id())).await {
             Ok(_) => log_done(&core, step),
-            // Another member with an active alarm has already compacted.
-            Err(Rejected::Compacted) => {}
             Err(error) => {
-                logging::warn("failed to reclaim space")
-                    .text("step", &name(step))
-                    .text("error", &error)
-                    .emit();
+                logging::warn("failed to disarm the NOSPACE alarm").text("error", &error).emit();
             }
         }
     }
@@ -53,9 +47,7 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
 
 /// Updates the alarm's state, and saves the alarm's revision if it has changed.
 fn update(core: &Core, alarm: &mut QuotaAlarm, file: &Path) -> Option<Space> {
-    let (before, is_retention_given) = (alarm.raised_at(), core.options.live.is_retention_given());
-    let space =
-        alarm.update(&core.store, is_retention_given, |error| drop(core.damage.status(error)));
+    let (before, space) = (alarm.raised_at(), alarm.update(&core.store));
     if alarm.raised_at() != before {
         save(file, alarm.raised_at());
     }
@@ -77,20 +69,8 @@ fn save(file: &Path, raised_at: Option<Revision>) {
     }
 }
 
-fn name(step: Step) -> &'static str {
-    match step {
-        Step::Compact(_) => "compaction",
-        Step::Disarm | Step::DisarmRemoved(_) => "alarm disarm",
-    }
-}
-
 fn log_done(core: &Core, step: Step) {
     match step {
-        Step::Compact(at) => {
-            logging::warn("compacted history, because deleted keys filled the quota")
-                .field("revision", &at.get())
-                .emit()
-        }
         Step::Disarm => logging::info("disarmed the NOSPACE alarm: there is space again")
             .field("used-bytes", &core.store.used_bytes())
             .field("quota-bytes", &core.store.quota())

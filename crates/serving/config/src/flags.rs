@@ -200,11 +200,6 @@ fn add_backup_keys(config: &mut Config, text: &str) -> SetResult {
     Ok(())
 }
 
-fn set_retention(config: &mut Config, text: &str) -> SetResult {
-    config.is_retention_given = true;
-    assign(&mut config.auto_compaction_retention, Ok(text.to_owned()))
-}
-
 /// The only value of `--v2-deprecation` that has an effect.
 pub(super) const DROP_V2_DATA: &str = "write-only-drop-data";
 
@@ -344,7 +339,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "pre-vote" "true" set!(bool pre_vote), "Poll the other members before starting an election, so that a member that reconnects cannot depose a healthy leader.";
     Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "Transfer leadership when the leader's disk stalls or its network links are broken. Not in etcd.";
     Clustering "leader-priority" "0" effect!(leader_priority, Form::Priority, set_leader_priority), "Leadership moves to the healthy member with the highest number. With never, this member leads only while no other member can. Not in etcd.";
-    Clustering "auto-compaction-retention" "0" effect!(auto_compaction_retention, Form::Text, set_retention), "How much history to keep: hours or a duration in periodic mode, a number of revisions in revision mode (0: all).";
+    Clustering "auto-compaction-retention" "0" set!(text auto_compaction_retention), "How much history to keep: hours or a duration in periodic mode, a number of revisions in revision mode (0: all).";
     Clustering "auto-compaction-when-full" "false" set!(bool auto_compaction_when_full), "Compact the older half of the history when the database is nearly full, whatever the retention. Not in etcd.";
     Clustering "auto-compaction-mode" "periodic" set!(text auto_compaction_mode), "Whether --auto-compaction-retention is a time (periodic) or a number of revisions (revision).";
     Clustering "v2-deprecation" "write-only" effect!(drops_v2_data, Form::Choice("write-only, write-only-skip-check, write-only-drop-data or gone"), set_v2_deprecation), "Set this to write-only-drop-data to delete the v2 keys that an older etcd left behind.";

@@ -140,8 +140,6 @@ pub struct Config {
     pub grpc_keepalive_timeout: Duration,
     pub auto_compaction_mode: String,
     pub auto_compaction_retention: String,
-    /// Whether `auto_compaction_retention` was set explicitly, even to its default value.
-    pub is_retention_given: bool,
     pub compaction_batch_limit: u64,
     pub compaction_sleep_interval: Duration,
     pub client_tls: Tls,
@@ -290,7 +288,6 @@ impl Default for Config {
             grpc_keepalive_timeout: Duration::from_secs(20),
             auto_compaction_mode: "periodic".to_owned(),
             auto_compaction_retention: "0".to_owned(),
-            is_retention_given: false,
             compaction_batch_limit: 0,
             compaction_sleep_interval: Duration::ZERO,
             client_tls: Tls::default(),

@@ -77,7 +77,6 @@ impl Config {
     pub fn adopt(&mut self, reloaded: &Self) {
         self.auto_compaction_mode.clone_from(&reloaded.auto_compaction_mode);
         self.auto_compaction_retention.clone_from(&reloaded.auto_compaction_retention);
-        self.is_retention_given = reloaded.is_retention_given;
         self.log.level.clone_from(&reloaded.log.level);
         self.quota_backend_bytes = reloaded.quota_backend_bytes;
         self.warning_apply_duration = reloaded.warning_apply_duration;
@@ -96,9 +95,7 @@ fn is_live(key: &str) -> bool {
 /// out a default or changes a unit.
 fn has_same_effect(key: &str, from: Option<&Value>, to: Option<&Value>) -> bool {
     let ((one, rest), (other, other_rest)) = (effect(key, from), effect(key, to));
-    one.changed_flags(&other).is_empty()
-        && one.is_retention_given == other.is_retention_given
-        && rest == other_rest
+    one.changed_flags(&other).is_empty() && rest == other_rest
 }
 
 /// The configuration that results from this key alone, and the rest of [`keys::apply`]'s result.

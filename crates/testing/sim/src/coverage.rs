@@ -187,8 +187,6 @@ marks! {
     CompactedByRevision => "automatic compactions by revision",
     /// A member compacted its nearly full database.
     CompactedWhenFull => "compactions of a nearly full database",
-    /// A member compacted the keys that were deleted during its alarm.
-    CompactedAfterDeletions => "compactions that ended an alarm",
     /// A member applied a write that exceeded its quota.
     AppliedBeyondQuota => "writes applied beyond a quota",
     /// A write was rejected by an alarm when it was applied.

@@ -6,7 +6,7 @@
 //!
 //! *Absent.* Any check: see `checkers`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, Revision, Term};
@@ -176,9 +176,6 @@ pub struct Log {
     /// The outcome of every request that was applied: the same on all members. The ranges of a
     /// transaction are blank if no member has computed them for a caller.
     pub outcomes: BTreeMap<RequestId, Result<Response, ApplyError>>,
-    /// The requests that a member applied beyond its quota, and so answered with an error. They
-    /// have no outcome unless another member had room.
-    pub beyond_quota: BTreeSet<RequestId>,
     /// When each member had applied an entry.
     pub applied: BTreeMap<(LogIndex, MemberId), Moment>,
 }

@@ -69,7 +69,6 @@ const PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::CompactedByPeriod, 150),
     (Mark::CompactedByRevision, 200),
     (Mark::CompactedWhenFull, 120),
-    (Mark::CompactedAfterDeletions, 8),
     (Mark::AppliedBeyondQuota, 120),
     (Mark::DeniedByAlarm, 5_000),
     (Mark::AlarmCleared, 60),

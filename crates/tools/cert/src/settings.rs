@@ -31,7 +31,6 @@ impl Settings {
         let mut this = Self { values, skipped: BTreeSet::new() };
         if existing.is_empty() {
             this.values.insert("auto-join".to_owned(), true.into());
-            this.values.insert("auto-compaction-when-full".to_owned(), true.into());
         }
         for (key, value) in existing.iter().flat_map(|config| &config.file_values) {
             let is_shared = match existing {

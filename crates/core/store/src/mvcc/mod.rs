@@ -57,7 +57,6 @@ pub(crate) mod compact;
 mod count;
 mod count_timeline;
 pub(crate) mod deferred;
-mod deleted;
 mod deleted_key;
 mod digest;
 mod groups;

@@ -185,7 +185,7 @@ fn a_member_whose_quota_is_used_up_raises_the_alarm() {
     block_on(async {
         member.published().await;
         assert!(!member.store().is_raised(AlarmType::Nospace));
-        assert_eq!(member.propose(put("k", "v")).await.unwrap_err(), Rejected::NoSpace);
+        member.propose(put("k", "v")).await.unwrap();
         // This request is applied after the alarm, which the member proposed before it responded.
         let lease_grant = Some(LeaseGrantRequest { ttl: 9, id: 7 });
         let grant = InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() };

@@ -239,14 +239,6 @@ impl World {
         self.answer_waiter(member, Waits::Request(request), outcome);
     }
 
-    /// Handles a write that was applied although the member's quota had no room for it. As with
-    /// etcd, the client gets an error that does not tell it so.
-    pub(crate) fn client_exceeded(&mut self, member: MemberId, request: RequestId) {
-        let is_first = self.history.log.beyond_quota.insert(request);
-        self.coverage.add_if(is_first, Mark::AppliedBeyondQuota);
-        self.answer_waiter(member, Waits::Request(request), Outcome::Unknown);
-    }
-
     pub(crate) fn client_refused(&mut self, member: MemberId, request: RequestId, _: &Rejected) {
         self.clients.changes.remove(&(member, request));
         self.answer_waiter(member, Waits::Request(request), Outcome::Refused);

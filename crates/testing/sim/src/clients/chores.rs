@@ -9,7 +9,7 @@ use std::time::Duration;
 use base::{MemberId, Moment, Retention, Revision};
 use node::Input;
 use node::requests::compactor::Compactor;
-use node::requests::reclaim::{self, QuotaAlarm, Reclaimer, Step};
+use node::requests::reclaim::{self, QuotaAlarm, Reclaimer};
 use node::requests::when_full::NearlyFull;
 use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use store::ApplyError;
@@ -63,7 +63,7 @@ pub(super) enum Chore {
     /// The result of a compaction by the retention.
     Retain(Revision),
     /// The result of a step that ends an alarm.
-    Reclaim(Step),
+    Reclaim,
     /// The read index before the compaction of a nearly full database.
     CatchUp(NearlyFull, Revision),
     /// The commit before that compaction.
@@ -110,12 +110,12 @@ impl Tasks {
         }
         self.reclaims_at = now + reclaim::INTERVAL;
         let space = match self.alarm.needs_update(&store) {
-            true => self.alarm.update(&store, self.compactor.is_some(), drop),
+            true => self.alarm.update(&store),
             false => None,
         };
         let (own, removed) = (self.reclaimer.tick(now, space), store.removed_with_quota_alarm());
         let step = own.or_else(|| self.reclaimer.tick_removed(now, removed))?;
-        Some(request(member, step.request(member.id), Chore::Reclaim(step)))
+        Some(request(member, step.request(member.id), Chore::Reclaim))
     }
 
     fn make_room(&mut self, member: &mut Member) -> Option<(Waits, Chore)> {
@@ -208,8 +208,7 @@ impl World {
                     _ => Mark::CompactedByRevision,
                 }
             }
-            Chore::Reclaim(Step::Disarm | Step::DisarmRemoved(_)) => Mark::AlarmCleared,
-            Chore::Reclaim(Step::Compact(_)) => Mark::CompactedAfterDeletions,
+            Chore::Reclaim => Mark::AlarmCleared,
             Chore::CatchUp(..) | Chore::Commit(..) | Chore::MakeRoom => {
                 tasks.scans_at = now;
                 Mark::CompactedWhenFull

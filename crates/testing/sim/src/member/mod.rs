@@ -87,8 +87,8 @@ pub enum Notification {
     Applied(RequestId, Result<Response, ApplyError>),
     /// A request was applied, but its response is sent later, if at all.
     Decided(RequestId, Result<Response, ApplyError>),
-    /// A request was applied beyond this member's quota, and is answered with an error.
-    Exceeded(RequestId),
+    /// A request was applied beyond this member's quota.
+    Exceeded,
     /// A membership change was applied, successfully or not.
     Changed(RequestId, ConfChanged),
     /// A proposal was rejected and will never be in the log.
@@ -166,14 +166,11 @@ impl Listener for Applier<'_> {
     }
 
     fn answer(&mut self, id: RequestId, result: Result<Response, ApplyError>) {
-        if !matches!(self.notifications.last(), Some(Notification::Exceeded(of)) if *of == id) {
-            self.notifications.push(Notification::Applied(id, result));
-        }
+        self.notifications.push(Notification::Applied(id, result));
     }
 
     fn applied(&mut self, applied: &Applied, _entry: &Entry) {
-        let exceeded = applied.request.filter(|_| applied.raise_no_space);
-        self.notifications.extend(exceeded.map(Notification::Exceeded));
+        self.notifications.extend(applied.raise_no_space.then_some(Notification::Exceeded));
         // The response to a physical compaction waits for the removal, and is lost in a crash.
         if let Some(id) = applied.request.filter(|_| applied.physical_compaction) {
             self.notifications.push(Notification::Decided(id, applied.result.clone()));

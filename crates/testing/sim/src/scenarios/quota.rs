@@ -19,15 +19,9 @@ use crate::world::{Failure, World};
 
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
-        name: "a full cluster accepts writes again after enough is deleted",
-        about: "All members have reached their quota, and a client deletes the keys that fill it.",
-        issue: None,
-        run: deleted,
-    },
-    Scenario {
-        name: "a small deletion does not cost a full cluster its history",
-        about: "Releasing one lock made a full member compact all history. The alarms must stay \
-                until an operator compacts, and then be cleared.",
+        name: "a deletion does not cost a full cluster its history",
+        about: "Deleting the keys that filled it made a member compact the history of all keys. \
+                The alarms must stay until an operator compacts, and then be cleared.",
         issue: None,
         run: history_retained,
     },
@@ -91,8 +85,7 @@ impl Reclaimers {
         let (store, saved) = (member.shared(), self.saved.entry(id).or_default());
         let start = || (QuotaAlarm::new(&store, id, *saved), Reclaimer::default());
         let (alarm, reclaimer) = self.running.entry(id).or_insert_with(start);
-        // As in the server, a failed measurement is repeated at the next tick.
-        let space = alarm.update(&store, false, drop);
+        let space = alarm.update(&store);
         *saved = alarm.raised_at();
         if let Some(step) = reclaimer.tick(now, space) {
             propose(member, step.request(id), Who::default());
@@ -137,9 +130,8 @@ fn accepts_write(world: &mut World) -> Result<bool, Failure> {
     Ok(matches!(world.ask(leader, put("probe", "small"))?, Outcome::Answered(_)))
 }
 
-/// Writes the keys that `key` generates until the quota is nearly reached, and then exceeds the
-/// quota on every member.
-fn fill(world: &mut World, key: fn(usize) -> String) -> Result<Reclaimers, Failure> {
+/// Writes keys until the quota is nearly reached, and then exceeds the quota on every member.
+fn fill(world: &mut World) -> Result<Reclaimers, Failure> {
     let value = "v".repeat(VALUE_BYTES);
     let is_filled = |world: &World| {
         world.running().all(|it| it.shared().used_bytes() >= QUOTA_BYTES / 100 * FILLED_PERCENT)
@@ -147,7 +139,7 @@ fn fill(world: &mut World, key: fn(usize) -> String) -> Result<Reclaimers, Failu
     world.settle()?;
     let mut number = 0;
     while !is_filled(world) {
-        world.put(&key(number), &value)?;
+        world.put(&format!("filler/{number}"), &value)?;
         world.settle()?;
         number += 1;
     }
@@ -169,30 +161,14 @@ fn delete_prefix(world: &mut World, prefix: &str) -> Result<i64, Failure> {
     World::revision_of(&world.call_with_retries(&delete)?)
 }
 
-fn deleted(seed: u64) -> Report {
-    each(
-        seed,
-        DISRUPTIONS,
-        |_| with_quota(seed),
-        |world, disruption| {
-            let mut reclaimers = fill(world, |number| format!("filler/{number}"))?;
-            delete_prefix(world, "filler")?;
-            reclaimers.disrupt(world, *disruption)?;
-            reclaimers.await_room(world)?;
-            world.finish()
-        },
-    )
-}
-
 fn history_retained(seed: u64) -> Report {
     each(
         seed,
         DISRUPTIONS,
         |_| with_quota(seed),
         |world, disruption| {
-            world.put("lock/holder", "small")?;
-            let mut reclaimers = fill(world, |_| "overwritten".to_owned())?;
-            let revision = delete_prefix(world, "lock")?;
+            let mut reclaimers = fill(world)?;
+            let revision = delete_prefix(world, "filler")?;
             reclaimers.disrupt(world, *disruption)?;
             reclaimers.run_for(world, RECOVERY_MAX)?;
             let is_retained = |view: &store::View| view.compact_revision() <= Revision(0);

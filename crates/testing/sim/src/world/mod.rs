@@ -493,12 +493,12 @@ impl World {
         };
         self.notify_machines(id, &notification);
         match notification {
-            Notification::Exceeded(request) => {
+            Notification::Exceeded => {
                 if self.member(id).is_some_and(|it| it.shared().quota().is_none()) {
                     let what = format!("member {id} has no quota, but says that it has no space");
                     return Err(Violation::new("quotas", what).into());
                 }
-                self.client_exceeded(id, request);
+                self.coverage.add(Mark::AppliedBeyondQuota);
             }
             Notification::Applied(request, Ok(Response::Deferred(deferred))) => {
                 self.deferred(id, request, deferred)?;

@@ -1,5 +1,4 @@
-//! Automatic recovery from a full space quota: decides when to disarm a member's `NOSPACE` alarm,
-//! and when to compact the history to make room.
+//! Automatic recovery from a full space quota: decides when to disarm a member's `NOSPACE` alarm.
 //!
 //! The caller invokes [`Reclaimer::tick`] and [`Reclaimer::tick_removed`] every [`INTERVAL`], and
 //! proposes the returned steps.
@@ -8,12 +7,11 @@
 //! 1. An alarm is disarmed only below `ROOM_PERCENT` of the quota, and at most once per compaction
 //!    or `DISARM_INTERVAL`. etcd members measure the file size and so raise alarms at other times;
 //!    this limit avoids fighting them.
-//! 2. History is compacted only if no retention is configured, and only if the keys that clients
-//!    have deleted since the alarm are enough to make room.
-//! 3. The alarm that the quota of a removed member has raised is disarmed by any member. If a
+//! 2. The alarm that the quota of a removed member has raised is disarmed by any member. If a
 //!    remaining voter is full too, the next write raises that voter's alarm.
 //!
 //! *Absent.* Alarms of other members of the cluster, and those that a client has raised.
+//! Compactions: being full discards no history, unless [`super::when_full`] is enabled.
 
 mod alarm;
 
@@ -21,9 +19,7 @@ use std::time::Duration;
 
 use base::{MemberId, Moment, Revision};
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, InternalRaftRequest, RequestHeader,
-};
+use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest, RequestHeader};
 use store::schema::QUOTA_AUTHOR;
 
 pub use alarm::QuotaAlarm;
@@ -34,8 +30,6 @@ pub const INTERVAL: Duration = Duration::from_millis(500);
 const DISARM_INTERVAL: Duration = Duration::from_secs(60);
 /// The time after which a step that had no effect is proposed again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The minimum time between two compactions, each of which scans all keys.
-const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
 /// The percentage of the quota below which the alarm may be disarmed.
 pub(super) const ROOM_PERCENT: u64 = 90;
 
@@ -46,27 +40,19 @@ pub struct Space {
     pub used_bytes: u64,
     /// The quota; `None` if it is disabled.
     pub quota_bytes: Option<u64>,
-    /// The newest revision.
-    pub revision: Revision,
     /// The revision of the last compaction.
     pub compacted: Revision,
-    /// The size of the history of the keys deleted since the alarm and the last compaction; 0 if a
-    /// retention is configured.
-    pub deleted_bytes: u64,
 }
 
 impl Space {
-    fn has_room_without(&self, bytes: u64) -> bool {
-        let used = self.used_bytes.saturating_sub(bytes);
-        self.quota_bytes.is_none_or(|quota| used < quota / 100 * ROOM_PERCENT)
+    fn has_room(&self) -> bool {
+        self.quota_bytes.is_none_or(|quota| self.used_bytes < quota / 100 * ROOM_PERCENT)
     }
 }
 
 /// A recovery step to propose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Compact the history up to this revision.
-    Compact(Revision),
     /// Disarm the alarm.
     Disarm,
     /// Disarm the alarm of this member, which was removed.
@@ -77,10 +63,6 @@ impl Step {
     /// The request that `member` proposes for this step.
     pub fn request(self, member: MemberId) -> InternalRaftRequest {
         match self {
-            Self::Compact(at) => InternalRaftRequest {
-                compaction: Some(CompactionRequest { revision: at.get(), physical: false }),
-                ..InternalRaftRequest::default()
-            },
             Self::Disarm => alarm_request(AlarmAction::Deactivate, member),
             Self::DisarmRemoved(removed) => alarm_request(AlarmAction::Deactivate, removed),
         }
@@ -106,7 +88,6 @@ pub struct Reclaimer {
     disarmed: Option<Moment>,
     /// The compaction revision when disarming was last proposed.
     disarmed_after: Revision,
-    compacted: Option<(Moment, Revision)>,
     /// When disarming the alarm of a removed member was last proposed, and for which member.
     removed: Option<(Moment, MemberId)>,
 }
@@ -131,23 +112,16 @@ impl Reclaimer {
             self.disarmed = self.requested.take().or(self.disarmed);
             return None;
         };
-        if space.has_room_without(0) {
-            self.had_room = true;
-            self.disarmed.take_if(|_| space.compacted > self.disarmed_after);
-            let is_due = self.disarmed.is_none_or(|at| now.since(at) >= DISARM_INTERVAL)
-                && self.requested.is_none_or(|at| now.since(at) >= RETRY_INTERVAL);
-            return (had_room && is_due).then(|| {
-                (self.requested, self.disarmed_after) = (Some(now), space.compacted);
-                Step::Disarm
-            });
+        if !space.has_room() {
+            return None;
         }
-        let is_due = self.compacted.is_none_or(|(at, revision)| {
-            let is_repeated = revision == space.revision;
-            now.since(at) >= if is_repeated { RETRY_INTERVAL } else { COMPACT_INTERVAL }
-        });
-        (space.has_room_without(space.deleted_bytes) && is_due).then(|| {
-            self.compacted = Some((now, space.revision));
-            Step::Compact(space.revision)
+        self.had_room = true;
+        self.disarmed.take_if(|_| space.compacted > self.disarmed_after);
+        let is_due = self.disarmed.is_none_or(|at| now.since(at) >= DISARM_INTERVAL)
+            && self.requested.is_none_or(|at| now.since(at) >= RETRY_INTERVAL);
+        (had_room && is_due).then(|| {
+            (self.requested, self.disarmed_after) = (Some(now), space.compacted);
+            Step::Disarm
         })
     }
 }
@@ -156,13 +130,8 @@ impl Reclaimer {
 mod tests {
     use super::*;
 
-    const FULL: Space = Space {
-        used_bytes: 1_000,
-        quota_bytes: Some(1_000),
-        revision: Revision(5),
-        compacted: Revision(1),
-        deleted_bytes: 0,
-    };
+    const FULL: Space =
+        Space { used_bytes: 1_000, quota_bytes: Some(1_000), compacted: Revision(1) };
     const ROOMY: Space = Space { used_bytes: 899, ..FULL };
 
     /// Feeds one element of `spaces` per tick, and returns each step with its tick number.
@@ -189,9 +158,6 @@ mod tests {
     #[test]
     fn a_step_without_effect_is_repeated() {
         assert_eq!(steps([Some(ROOMY); 12]), [(1, Step::Disarm), (11, Step::Disarm)]);
-        let compact = Step::Compact(FULL.revision);
-        let deleted = Some(Space { deleted_bytes: 101, ..FULL });
-        assert_eq!(steps([deleted; 12]), [(0, compact), (10, compact)]);
     }
 
     #[test]
@@ -213,15 +179,5 @@ mod tests {
         assert_eq!(steps(used(899)).len(), 1);
         assert_eq!(steps([Some(Space { quota_bytes: None, ..FULL }); 3]).len(), 1);
         assert_eq!(steps([None; 9]), []);
-    }
-
-    #[test]
-    fn deleted_keys_are_compacted_at_intervals() {
-        let at =
-            |revision| Some(Space { revision: Revision(revision), deleted_bytes: 101, ..FULL });
-        let found = steps([at(5), at(5), at(6), at(7), at(8), at(8), at(8), at(8), at(8), at(8)]);
-        assert_eq!(found, [(0, Step::Compact(Revision(5))), (4, Step::Compact(Revision(8)))]);
-        assert_eq!(steps([Some(FULL); 9]), [], "history that must stay");
-        assert_eq!(steps([Some(Space { deleted_bytes: 100, ..FULL }); 9]), [], "too few deletions");
     }
 }

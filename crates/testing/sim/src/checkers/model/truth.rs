@@ -208,9 +208,8 @@ impl Truth {
             return Ok(());
         }
         let predicted = if is_full { Err(ApplyError::NoSpace) } else { self.newest.apply(call) };
-        let completed = predicted.as_ref().ok().filter(|predicted| match seen {
-            Some(seen) => seen.is_ok_and(|it| omits_ranges(it) && *it == without_ranges(predicted)),
-            None => log.beyond_quota.contains(&entry.request),
+        let completed = predicted.as_ref().ok().filter(|predicted| {
+            matches!(seen, Some(Ok(it)) if omits_ranges(it) && *it == without_ranges(predicted))
         });
         if let Some(response) = completed {
             self.completed.push((entry.request, response.clone()));
