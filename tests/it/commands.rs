@@ -207,7 +207,8 @@ fn every_command_rejects_a_surplus_argument() {
         let output = leaf.run(&line, &subject);
         // The command would also fail for lack of a cluster, so the cause matters.
         let text = String::from_utf8_lossy(&output.stderr).to_lowercase();
-        let is_notice = |line: &str| line.starts_with('{') || line.starts_with("deprecated");
+        let is_notice =
+            |line: &str| line.is_empty() || line.starts_with('{') || line.starts_with("deprecated");
         let first = text.lines().find(|line| !is_notice(line)).unwrap_or_default();
         let causes = ["argument", "arg(s)", " takes ", " needs ", "provide", "expected one"];
         if output.status.success() || !causes.iter().any(|cause| first.contains(cause)) {
