@@ -252,14 +252,18 @@ func TestBackupMisplacedSecret(t *testing.T) {
 func TestBackupWrongSettings(t *testing.T) {
 	harness.Parallel(t)
 	s := newBackupSite(t)
-	for _, wrong := range []struct{ bucket, secret, key, cause string }{
+	for _, wrong := range []struct{ bucket, id, secret, key, cause string }{
 		{bucket: "absent-", cause: "absent-bucket"},
+		{id: "wrong-id", cause: "AWS_ACCESS_KEY_ID"},
 		{secret: "wrong-secret", cause: "AWS_SECRET_ACCESS_KEY"},
 		{key: "--backup-encrypt-to=age1notakey", cause: "--backup-encrypt-to"},
 		{key: "--backup-encrypt-to=", cause: "the value is empty"},
 	} {
 		proxy := s.bucket.Proxy()
 		m := harness.Prepare(t, harness.Ours, "--backup-to="+strings.Replace(proxy.URL(), "s3://", "s3://"+wrong.bucket, 1))
+		if wrong.id != "" {
+			m.Env = []string{"AWS_ACCESS_KEY_ID=" + wrong.id}
+		}
 		if wrong.secret != "" {
 			m.Env = []string{"AWS_SECRET_ACCESS_KEY=" + wrong.secret}
 		}

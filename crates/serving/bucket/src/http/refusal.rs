@@ -228,6 +228,11 @@ fn of_code(status: Option<u16>, code: &str, message: &str) -> Failure {
         LOCKED
     } else if code.starts_with("KMS.") || mentions(&["kms:"]) {
         KMS
+    } else if mentions(&["forbidden: invalid signature"]) {
+        // Garage reports wrong credentials with the code `AccessDenied`.
+        WRONG_SECRET
+    } else if mentions(&["forbidden: no such key"]) {
+        WRONG_KEY
     } else if status == Some(507) {
         FULL
     } else if status == Some(401) {

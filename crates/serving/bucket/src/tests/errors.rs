@@ -25,6 +25,7 @@ fn each_refusal_is_explained_and_not_repeated() {
         (respond(404, "x-ms-error-code: ContainerNotFound\r\n", ""), "bucket does not exist"),
         (error(403, "InvalidAccessKeyId", ""), "check AWS_ACCESS_KEY_ID"),
         (error(403, "SignatureDoesNotMatch", ""), "check AWS_SECRET_ACCESS_KEY"),
+        (error(403, "AccessDenied", "Forbidden: Invalid signature"), "check AWS_SECRET_ACCESS_KEY"),
         (error(400, "InvalidBucketName", ""), "lowercase"),
         (error(403, "AccessDenied", "No kms:Decrypt."), "allow kms:GenerateDataKey"),
         (error(400, "ExpiredToken", ""), "renew"),
