@@ -36,7 +36,7 @@ fn split(args: &[Arg], separated: Option<usize>) -> Option<(&Arg, &[Arg])> {
         _ => return None,
     };
     if let Some(program) = program {
-        return Some((first, program)).filter(|_| !program.is_empty());
+        return (!program.is_empty()).then_some((first, program));
     }
     let (last, program) = args.split_last()?;
     Some((last, program)).filter(|(_, program)| !program.is_empty())
