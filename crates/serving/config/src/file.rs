@@ -146,6 +146,7 @@ impl Config {
                 ignored.push(key);
             }
         }
+        config.check_unread(source)?;
         if !ignored.is_empty() {
             notices.push(Notice::IgnoredKeys { path: path.to_owned(), keys: ignored });
         }
@@ -158,6 +159,25 @@ impl Config {
             Refusal::File { path: path.to_owned(), line, reason }
         })?;
         Ok(config)
+    }
+
+    /// Fails if a protection is only in a part of the file that does not count.
+    fn check_unread(&self, source: &Source<'_>) -> Result<(), Refusal> {
+        let rest = &source.text[first_document(source.text).len()..];
+        for (part, cause) in [
+            (
+                parse(source.text, DuplicateKeyPolicy::FirstWins),
+                "its section is repeated; merge them",
+            ),
+            (to_json(rest), "it follows the end of the first YAML document; remove the `---`"),
+        ] {
+            let mut entries = part.iter().filter_map(Value::as_object).flatten();
+            let lost = entries.find_map(|(key, value)| misplaced(self, &key.to_lowercase(), value));
+            if let Some((key, _)) = lost {
+                return Err(source.error(&key, format!("{key} has no effect, because {cause}")));
+            }
+        }
+        Ok(())
     }
 
     /// Puts the file and the line of `key` in front of `reason`, if the file sets `key`.
@@ -266,8 +286,12 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
 /// Parses YAML 1.1 as Go's library does: `yes` is true, `010` is eight, the last of two equal keys
 /// wins, and only the first document is read.
 fn to_json(text: &str) -> Result<Value, String> {
+    parse(text, DuplicateKeyPolicy::LastWins)
+}
+
+fn parse(text: &str, duplicates: DuplicateKeyPolicy) -> Result<Value, String> {
     let options = serde_saphyr::options! {
-        duplicate_keys: DuplicateKeyPolicy::LastWins,
+        duplicate_keys: duplicates,
         legacy_octal_numbers: true,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         with_snippet: false,

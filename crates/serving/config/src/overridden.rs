@@ -78,7 +78,7 @@ pub(crate) fn review_beside(
     Ok(warnings)
 }
 
-/// Looks in an unknown key for a protection that `config` lacks. Returns the key that holds it, and
+/// Looks in an unread key for a protection that `config` lacks. Returns the key that holds it, and
 /// the error.
 pub(crate) fn misplaced(config: &Config, key: &str, value: &Value) -> Option<(String, String)> {
     let text = match value {
@@ -93,7 +93,8 @@ pub(crate) fn misplaced(config: &Config, key: &str, value: &Value) -> Option<(St
     };
     let meant = meant_by(key);
     let lacks = |flag: &&Flag| with_value(flag, &text).is_none_or(|it| is_lost(config, &it, flag));
-    if text.is_empty() || meant.is_empty() || !meant.iter().all(lacks) {
+    let is_read = config.file_values.contains_key(key);
+    if is_read || text.is_empty() || meant.is_empty() || !meant.iter().all(lacks) {
         return None;
     }
     let place = |key: &str| match key.split_once('.') {

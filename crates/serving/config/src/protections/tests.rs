@@ -161,6 +161,22 @@ fn a_protection_in_the_wrong_place_of_a_file_is_refused() {
 }
 
 #[test]
+fn a_protection_in_an_unread_part_of_a_file_is_refused() {
+    let section = |keys: &str| format!("client-transport-security: {{{keys}}}\n");
+    let (demand, own) = (section("trusted-ca-file: a"), section("cert-file: c"));
+    assert_refused("", &format!("TLS_URLS\n{demand}{own}"), "trusted-ca-file has no|repeated");
+    assert_refused("", &format!("TLS_URLS\n{own}---\n{demand}"), "trusted-ca-file has no|`---`");
+    for rest in [
+        format!("{own}{demand}"),
+        format!("{demand}{}", section("trusted-ca-file: b")),
+        format!("{demand}---\n{own}"),
+        "limits: a\nlimits: b\n---\n[".to_owned(),
+    ] {
+        assert_starts("", &format!("TLS_URLS\n{rest}"));
+    }
+}
+
+#[test]
 fn the_settings_of_common_installations_start_a_member() {
     let both = |template: &str, prefixes: [&str; 2]| {
         prefixes.map(|prefix| template.replace('%', prefix)).join(" ")
