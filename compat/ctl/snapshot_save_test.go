@@ -102,10 +102,11 @@ func TestSnapshotSaveNeedsAQuorum(t *testing.T) {
 func TestPackedSnapshotIsCalledThat(t *testing.T) {
 	harness.Parallel(t)
 	e := newExplorer(t, harness.Launch(t, harness.Ours).Endpoint())
-	if out, code := e.script("ctl snapshot save s.db && gzip -c s.db >gzipped && tar cf archived s.db"); code != 0 {
+	if out, code := e.script("ctl snapshot save s.db && gzip -c s.db >gzipped && tar cf archived s.db && mkfifo pipe"); code != 0 {
 		t.Fatal(out)
 	}
 	utl := explorer{t, cli.Utl{Tool: []string{fixture.OwnTools(t).Ours, "utl"}, Dir: e.Dir}}
+	utl.expect(1, strings.Fields("snapshot status pipe"), "pipe is a pipe")
 	for file, cause := range map[string]string{"gzipped": "is compressed with gzip; unpack it", "archived": "is a tar archive; unpack it"} {
 		for _, command := range []string{"snapshot status", "snapshot restore", "snapshot restore --skip-hash-check", "hashkv", "inspect"} {
 			utl.expect(1, append(strings.Fields(command), file), file+" "+cause)

@@ -2,7 +2,7 @@
 
 use std::fs::{File, TryLockError};
 use std::os::unix::ffi::OsStringExt as _;
-use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,12 +45,17 @@ pub(super) fn check_exists(path: &Path) -> Outcome {
     std::fs::metadata(path).map(drop).map_err(io_failure("stat", path))
 }
 
-/// Fails if `path` is a compressed or archived file.
+/// Fails if `path` is a compressed or archived file, or a pipe that unpacks one.
 pub(super) fn check_unpacked(path: &Path) -> Outcome {
-    // Opening a pipe could block.
-    let reason =
-        path.is_file().then(|| backup::packed_reason(&Real, path, &path.to_string_lossy()));
-    reason.flatten().map_or(Ok(()), |reason| Err(fail(reason)))
+    let name = path.to_string_lossy();
+    let reason = match std::fs::metadata(path).map(|found| found.file_type()) {
+        Ok(kind) if kind.is_fifo() => {
+            Some(format!("{name} is a pipe; write the snapshot to a file first"))
+        }
+        Ok(kind) if kind.is_file() => backup::packed_reason(&Real, path, &name),
+        _ => None,
+    };
+    reason.map_or(Ok(()), |reason| Err(fail(reason)))
 }
 
 /// Maps an I/O error to the failure `ACTION PATH: ERROR`.
