@@ -41,7 +41,7 @@ func TestPreflightV2API(t *testing.T) {
 	preflight(t, endpointsFlag(plain), "--assume-v2-off").has("blocked", "serves the v2 API")
 	preflight(t, pidFlag(serving)).has("blocked", "--enable-v2 is set")
 	// Without its settings, only the other member is judged.
-	if report := preflight(t, serving.Dir).is("ready", "in-place"); report.contains("warning", "old v2 write") {
+	if report := preflight(t, serving.Dir).lacksOnlySettings("in-place"); report.contains("warning", "old v2 write") {
 		t.Errorf("no v2 write was made, but the report is\n%s", report.text)
 	}
 
@@ -58,7 +58,7 @@ func TestPreflightV2API(t *testing.T) {
 	preflight(t, dropping...).is("ready", "in-place").has("warning", "old v2 write")
 
 	harness.MustStop(t, serving)
-	preflight(t, serving.Dir).is("ready", "in-place").has("warning", "old v2 write")
+	preflight(t, serving.Dir).lacksOnlySettings("in-place").has("warning", "old v2 write")
 	harness.MustStart(t, serving)
 	write("PUT", 201)
 	harness.MustStop(t, serving)
@@ -75,7 +75,7 @@ func TestPreflightV2API(t *testing.T) {
 	plain.Kill()
 	preflight(t, plain.Dir).is("unchecked", "in-place").
 		has("unchecked", "may serve the v2 API").has("warning", "does not respond")
-	preflight(t, plain.Dir, "--assume-v2-off").is("ready", "in-place")
+	preflight(t, plain.Dir, "--assume-v2-off").lacksOnlySettings("in-place")
 }
 
 // TestPreflightDivergedMembers changes a value in the database of one member.
@@ -85,7 +85,7 @@ func TestPreflightDivergedMembers(t *testing.T) {
 	changed, endpoints := c.Members[1], endpointsFlag(c.Members[0])
 	fixture.PutKey(t, c.Client(), "k3", "v") // the key that ChangeValue changes
 	c.Settle()
-	preflight(t, endpoints).is("ready", "in-place")
+	preflight(t, endpoints).lacksOnlySettings("in-place")
 	harness.MustStop(t, changed)
 	if err := datadir.ChangeValue(filepath.Join(changed.Dir, "member/snap/db")); err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func TestPreflightWithoutRoot(t *testing.T) {
 	if !strings.Contains(report.text, "--user or ETCDCTL_USER") {
 		t.Errorf("the remedy does not say how to log in\n%s", report.text)
 	}
-	preflight(t, endpoints, "--user=root:pw").is("ready", "in-place")
+	preflight(t, endpoints, "--user=root:pw").lacksOnlySettings("in-place")
 }
 
 // TestPreflightStalledDisk stalls a follower of an idle cluster, which goes on reporting its status and its leader.

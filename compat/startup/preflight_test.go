@@ -76,6 +76,17 @@ func (r preflightReport) is(verdict, procedure string) preflightReport {
 	return r
 }
 
+// lacksOnlySettings requires that the absent settings are all that keeps the verdict from being ready.
+func (r preflightReport) lacksOnlySettings(procedure string) preflightReport {
+	r.t.Helper()
+	for _, finding := range r.Findings {
+		if finding.Level == "unchecked" && finding.Topic != "settings" {
+			r.t.Fatalf("more than the settings is unchecked in\n%s", r.text)
+		}
+	}
+	return r.is("unchecked", procedure).has("unchecked", "flags and certificates were not checked")
+}
+
 func (r preflightReport) contains(level, words string) bool {
 	for _, finding := range r.Findings {
 		if finding.Level == level && strings.Contains(finding.Message, words) {
@@ -251,12 +262,12 @@ func TestPreflightHealth(t *testing.T) {
 		}
 	}
 	awaitFinding(t, "info", "cluster version 3.7", leader.Dir)
-	preflight(t, endpoints).is("ready", "in-place")
+	preflight(t, endpoints).lacksOnlySettings("in-place")
 	forced := append(flagsOf(follower), "--force-new-cluster")
 	preflight(t, forced...).has("blocked", "removes all other members")
 
 	must(client.MemberAddAsLearner(t.Context(), []string{fixture.LocalURL("http", harness.FreePort())}))
-	preflight(t, endpoints).is("ready", "in-place").has("warning", "has never started")
+	preflight(t, endpoints).lacksOnlySettings("in-place").has("warning", "has never started")
 	if out, err := leader.Etcdctl("downgrade", "enable", "3.6"); err != nil {
 		t.Fatal(out, err)
 	}
@@ -269,7 +280,7 @@ func TestPreflightHealth(t *testing.T) {
 	harness.MustStop(t, follower)
 	preflight(t, endpoints).has("blocked", "("+follower.Name+") does not respond")
 	preflight(t, pidFlag(leader)).has("unchecked", "does not respond on its peer port")
-	preflight(t, follower.Dir, endpoints).is("ready", "in-place").has("info", "("+follower.Name+") is stopped")
+	preflight(t, follower.Dir, endpoints).lacksOnlySettings("in-place").has("info", "("+follower.Name+") is stopped")
 	preflight(t, forced...).has("blocked", "removes all other members")
 	preflight(t, follower.Dir).has("warning", "NOSPACE").has("warning", "downgrade to 3.6")
 	must(nil, os.WriteFile(filepath.Join(follower.Dir, "member/snap/db"), bytes.Repeat([]byte("x"), 1<<16), 0o600))
@@ -292,7 +303,7 @@ func TestPreflightLogin(t *testing.T) {
 		}
 	}
 	preflight(t, endpointsFlag(m), "--user=root:wrong").is("unchecked", "").has("unchecked", "authentication failed")
-	preflight(t, endpointsFlag(m), "--user=root:pw").is("ready", "in-place")
+	preflight(t, endpointsFlag(m), "--user=root:pw").lacksOnlySettings("in-place")
 }
 
 // TestPreflightSettings starts Quorate with each set of flags, and expects it to refuse exactly the blocked ones.

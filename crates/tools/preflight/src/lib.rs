@@ -49,7 +49,7 @@ Name any of these; each adds checks:
   its data directory      the one that the settings name, or else DIR
   the running cluster     --endpoints or ETCDCTL_ENDPOINTS, with etcdctl's other flags
 
-The default of --endpoints is not used here.
+The verdict \"ready\" needs the settings. The default of --endpoints is not used here.
 Exit codes: 0 ready, 1 blocked, 2 could not check.";
 
 static PREFLIGHT: Command = Command {

@@ -228,7 +228,7 @@ fn read_text(path: &str) -> Result<String, String> {
 pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Settings> {
     let Some(source) = source else {
         let remedy = "Add --pid, --manifest, --env-file, --config-file, or the flags after --.";
-        report.skipped(Topic::Settings, "flags and certificates were not checked", remedy);
+        report.unchecked(Topic::Settings, "flags and certificates were not checked", remedy);
         return None;
     };
     let pid = if let Source::Process(pid) = source { Some(pid) } else { None };
