@@ -79,21 +79,23 @@ func useVolumes(t *testing.T, source *harness.Member, mount func(*testing.T) str
 	writesSecrets("ctl", endpoint, "export", "s", filepath.Join(files, "keys.jsonl"))
 	writesSecrets("cert", "init", "--dir", mount(t), "a=127.0.0.1")
 
-	restored := mount(t)
-	writesSecrets("utl", "snapshot", "restore", snapshot, "--data-dir", restored)
+	restored, log := mount(t), mount(t)
+	writesSecrets("utl", "snapshot", "restore", snapshot, "--data-dir", restored, "--wal-dir", log)
 	if _, stderr, code := tool.Run("utl", "defrag", "--data-dir", restored); code != 0 {
 		t.Fatalf("defrag: exit %d, %s", code, stderr)
 	}
-	hasSavedKey(serves(restored))
-	writesSecrets("utl", "rescue", restored, "--snapshot-file", filepath.Join(files, "rescued.db"))
+	hasSavedKey(serves(restored, "--wal-dir="+log))
+	writesSecrets("utl", "rescue", restored, "--source-wal-dirs", log, "--snapshot-file", filepath.Join(files, "rescued.db"))
 	hasSavedKey(serves(mount(t), "--wal-dir="+mount(t), "--restore-from="+snapshot))
 
 	location := "file://" + mount(t)
 	m := serves(mount(t), "--wal-dir="+mount(t), "--backup-to="+location)
 	fixture.WaitLogged(t, m, "uploaded a base")
 	harness.MustStop(t, m)
-	if log := m.Log(); strings.Contains(log, "holds secrets") != isPublic || strings.Contains(log, "almost full") {
-		t.Errorf("the warnings of the member are wrong:\n%s", log)
+	for warning, isDue := range map[string]bool{"can read the data": isPublic, "can read the files": isPublic, "almost full": false} {
+		if strings.Contains(m.Log(), warning) != isDue {
+			t.Errorf("whether the member warns of %q: want %v", warning, isDue)
+		}
 	}
 	writesSecrets("backup", "restore", "--backup-from", location, "--data-dir", mount(t))
 }

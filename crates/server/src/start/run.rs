@@ -302,6 +302,13 @@ impl Prepared {
         let service = Arc::new(Service::new(Arc::clone(&api), config));
         cluster::start(&core, config);
         tasks::start(&api, config, leaderless);
+        // An older database may have been opened to others on purpose.
+        if !self.is_initialized
+            && let Some(exposure) =
+                platform::file::exposure(&directory.database(), directory.root())
+        {
+            logging::warn("other users can read the data").field("error", &exposure).emit();
+        }
         let has_data =
             (self.is_initialized || !config.restore.from.is_empty()) && !member.status().is_damaged;
         if has_data

@@ -11,6 +11,8 @@
 //! member. Quorate, and the next run of this tool, also reject the temporary directories of a run
 //! that was killed earlier. Only [`Directory::begin_anew`] removes those, and only if no process
 //! holds the lock that every run takes on `DIR`.
+//!
+//! An empty `WAL-DIR` may be a mount point, so the log is created directly in it.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -24,6 +26,7 @@ use cli::failure::Outcome;
 use cli::output::warn_unless_private;
 use storage::datadir::{self, DataDir};
 use storage::disk::{Disk as _, LOST_AND_FOUND, Real, with_suffix};
+use storage::wal;
 
 use crate::fail;
 use crate::files::{io_failure, parent};
@@ -46,6 +49,8 @@ enum Log {
     /// Inside `member/`, at this relative path.
     Inside(PathBuf),
     Elsewhere(PathBuf),
+    /// Outside `member/`, in an empty directory that exists already.
+    InPlace(PathBuf),
 }
 
 impl Log {
@@ -53,6 +58,7 @@ impl Log {
         let member = path::absolute(root.join("member"))?;
         Ok(match path::absolute(wal)?.strip_prefix(member) {
             Ok(rest) => Self::Inside(rest.to_owned()),
+            Err(_) if is_ready_for_log(wal) => Self::InPlace(wal.to_owned()),
             Err(_) => Self::Elsewhere(wal.to_owned()),
         })
     }
@@ -60,13 +66,13 @@ impl Log {
     /// The log directory, if it lies outside `member/` and so needs a rename of its own.
     fn elsewhere(&self) -> Option<&Path> {
         match self {
-            Self::Inside(_) => None,
+            Self::Inside(_) | Self::InPlace(_) => None,
             Self::Elsewhere(wal) => Some(wal),
         }
     }
 }
 
-/// Fails unless the data directory is missing or empty, and its log directory is missing. `flag` is
+/// Fails unless the data directory and its log directory are missing or empty. `flag` is
 /// the flag that names the data directory. The remains of an interrupted run pass this check, so
 /// that [`Directory::begin`] can explain them.
 ///
@@ -86,10 +92,16 @@ pub(crate) fn check_free(flag: &str, dir: &DataDir) -> Outcome {
             }
         }
     }
-    if exists(wal) {
+    if exists(wal) && !is_ready_for_log(wal) {
         return Err(fail(format!("wal-dir {} exists", quoted(wal))));
     }
     Ok(())
+}
+
+fn is_ready_for_log(dir: &Path) -> bool {
+    dir.is_dir()
+        && wal::check_own(&Real, dir).is_ok()
+        && wal::exists(&Real, dir).is_ok_and(|it| !it)
 }
 
 fn exists(path: &Path) -> bool {
@@ -127,7 +139,7 @@ impl Directory {
             this.remove_unfinished();
         }
         let (wal, snap) = (this.wal(), this.snap());
-        let all = [this.member(), wal.clone()];
+        let all = this.unfinished();
         let left: Vec<&PathBuf> = all.iter().filter(|path| exists(path)).collect();
         if !left.is_empty() {
             return Err(fail(this.describe_remains(&left)));
@@ -175,10 +187,18 @@ impl Directory {
         self.root.join(datadir::UNFINISHED)
     }
 
+    /// The temporary directories.
+    fn unfinished(&self) -> Vec<PathBuf> {
+        match self.log {
+            Log::InPlace(_) => vec![self.member()],
+            _ => vec![self.member(), self.wal()],
+        }
+    }
+
     /// Removes the temporary directories. `member.tmp` goes last, because it marks the others as
     /// remains.
     fn remove_unfinished(&self) {
-        for path in [self.wal(), self.member()] {
+        for path in self.unfinished().iter().rev() {
             let _ = fs::remove_dir_all(path);
         }
     }
@@ -188,11 +208,12 @@ impl Directory {
         self.member().join("snap")
     }
 
-    /// The temporary directory for the log.
+    /// The directory in which the log is created.
     pub fn wal(&self) -> PathBuf {
         match &self.log {
             Log::Inside(rest) => self.member().join(rest),
             Log::Elsewhere(wal) => with_suffix(wal, ".restored"),
+            Log::InPlace(wal) => wal.clone(),
         }
     }
 

@@ -213,6 +213,7 @@ fn the_remains_of_an_interrupted_restore_are_reported_and_not_removed() {
     // Simulate a run that was killed between the two renames.
     std::fs::remove_dir(&other).unwrap();
     make(&log);
+    std::fs::write(log.join("0000000000000000-0000000000000000.wal"), "").unwrap();
     let both = refused_with("/data/member.tmp: left by a run");
     assert!(both.ends_with("; /log also exists and may belong to that run"), "{both}");
     // If the directory contains anything else, it is rejected as not empty.
