@@ -212,8 +212,9 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
         } else if let Ok(value) = std::env::var(&variable)
             && !value.is_empty()
         {
-            // As in etcdctl, an invalid value is ignored and the default stays.
-            let _ = call.values.set(flag.name, &value);
+            call.values.set(flag.name, &value).map_err(|reason| {
+                failure::bad_args(format!("invalid {variable}: {reason}; correct or unset it"))
+            })?;
             used.push(variable);
         }
     }
