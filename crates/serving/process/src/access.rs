@@ -120,8 +120,10 @@ impl Access {
 
     /// Adds the CORS headers that tell a browser whether the requesting page may read the response.
     pub fn allow(&self, request: &HeaderMap, response: &mut HeaderMap) {
-        // A page must not read the cached response to a request that had no origin.
-        response.append(header::VARY, HeaderValue::from_static("origin"));
+        // A page must not read the browser's cached response to a request that had no origin.
+        if request.contains_key(header::ORIGIN) || request.contains_key(header::ACCEPT_LANGUAGE) {
+            response.append(header::VARY, HeaderValue::from_static("origin"));
+        }
         let origin = match request.get(header::ORIGIN) {
             _ if self.origins.contains(ALL) => HeaderValue::from_static(ALL),
             // Programs get the same headers as from etcd. No browser acts on them.
@@ -169,7 +171,7 @@ mod tests {
         }
         let mut headers = HeaderMap::new();
         access.allow(request.headers(), &mut headers);
-        assert_eq!(headers[header::VARY], "origin");
+        assert_eq!(headers.contains_key(header::VARY), !origin.is_empty());
         (200, headers.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN))
     }
 
@@ -195,6 +197,14 @@ mod tests {
             let statuses = ["", &format!("http://{host}")].map(|it| answer(flags, host, it).0);
             assert_eq!(statuses, [program, page], "{flags} {host}");
         }
+    }
+
+    #[test]
+    fn a_browser_caches_no_response_for_all_origins() {
+        let language = (header::ACCEPT_LANGUAGE, HeaderValue::from_static("en"));
+        let mut response = HeaderMap::new();
+        Access::of(&Config::default()).allow(&HeaderMap::from_iter([language]), &mut response);
+        assert_eq!(response[header::VARY], "origin");
     }
 
     #[test]
