@@ -516,13 +516,13 @@ impl Member {
         waiting: &mut Waiting<'_, Result<T, Rejected>>,
     ) -> Result<Result<T, Rejected>, Gone> {
         loop {
-            let result = (&mut *waiting).await?;
-            if result.as_ref().err() != Some(&LOST) {
-                return Ok(result);
+            // A result that lived across the next wait would enlarge the future of every proposal.
+            match (&mut *waiting).await? {
+                Err(reason) if reason == LOST => waiting.renew(),
+                result => return Ok(result),
             }
-            waiting.renew();
             if !Box::pin(net::caller::still_waits()).await {
-                return Ok(result);
+                return Ok(Err(LOST));
             }
             if let Err(refusal) = self.send(Input::Repeat(RequestId(waiting.number()))) {
                 return Ok(Err(refusal));
