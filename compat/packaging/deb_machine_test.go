@@ -171,7 +171,8 @@ func (m *machine) commandOfUnit(t *testing.T, name string) *exec.Cmd {
 			script += strings.ReplaceAll(value, "%H", must(os.Hostname())) + "\n"
 		case "EnvironmentFile":
 			if path, isOptional := strings.CutPrefix(value, "-"); m.exists(path) || !isOptional {
-				script += ". " + path + "\n"
+				// systemd reads the file as root, before it changes the user.
+				script += m.read(t, path) + "\n"
 			}
 		case "ConditionPathExists":
 			if name, negated := strings.CutPrefix(value, "!"); m.exists(name) == negated {
