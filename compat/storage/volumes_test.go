@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"quorate/compat/harness"
@@ -30,6 +31,26 @@ func TestDatabaseOutgrowsTheFreeSpace(t *testing.T) {
 	harness.MustStart(t, m)
 	keySet{100, 50_000}.write(t, m, 0)
 	harness.MustStop(t, m)
+}
+
+// TestFinishedWALFileTakesOnlyItsSize fills one WAL file. XFS reserves spare blocks behind a file that a write extends.
+func TestFinishedWALFileTakesOnlyItsSize(t *testing.T) {
+	harness.Parallel(t)
+	volume := fixture.Volume(t, loopFileSystem(), 2000)
+	m := harness.Prepare(t, harness.Ours)
+	t.Cleanup(m.Kill)
+	m.Dir = filepath.Join(volume, "member.etcd")
+	harness.MustStart(t, m)
+	keySet{1400, 50_000}.write(t, m, 0)
+	harness.MustStop(t, m)
+	files := expect.ResultOf(filepath.Glob(harness.WALDir(m.Dir) + "/*.wal"))(t)
+	if len(files) < 2 {
+		t.Fatalf("no WAL file is finished: %v", files)
+	}
+	first := expect.ResultOf(os.Stat(files[0]))(t)
+	if used := first.Sys().(*syscall.Stat_t).Blocks * 512; used > first.Size()+1<<20 {
+		t.Errorf("a WAL file of %d bytes takes %d", first.Size(), used)
+	}
 }
 
 // TestCommandsWriteToOrdinaryVolumes runs each command that creates files at the top of a volume of its own.

@@ -129,6 +129,7 @@ macro_rules! on_file_system {
         compat!(
             "^(TestFullDiskLosesNoData|TestDatabaseOutgrowsTheFreeSpace|TestDiskSpaceIsReturned|\
              TestKillUnderLoadLosesNoWrite|TestDefragNearQuotaFillsPages|\
+             TestFinishedWALFileTakesOnlyItsSize|\
              TestUtlInterruptedRestoreIsDetected|TestRecoveryWithAConfigurationFile)$",
             &[SCALE, ("COMPAT_FILE_SYSTEM", $name)]
         )

@@ -441,8 +441,11 @@ impl Wal {
             return Ok(());
         }
         let tail = self.tail();
-        let written = tail.file.write_parts_at(&self.encoder.parts(), self.offset);
-        let written = written.context("write", &tail.path);
+        // If a write extended the file, XFS would reserve as much again, until a truncation.
+        let is_beyond = self.end() > self.options.segment_bytes;
+        let written = if is_beyond { tail.file.allocate(self.end()) } else { Ok(()) }
+            .and_then(|()| tail.file.write_parts_at(&self.encoder.parts(), self.offset))
+            .context("write", &tail.path);
         self.stop_on_failure(written)?;
         self.offset = self.end();
         self.encoder.clear(BUFFER_BYTES_MAX * 2);
