@@ -241,7 +241,7 @@ pub enum StartError {
     /// A leader has committed other entries than this member; see [`crate::contradiction`].
     #[error(
         "the leader's log contradicts the entries that this member has committed up to \
-         {committed}: a quorum may run on older copies of its directories; {}",
+         {committed}: members may have gone back to older copies of their directories; {}",
         self.remedy()
     )]
     Contradicted {

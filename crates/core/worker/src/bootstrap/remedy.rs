@@ -98,9 +98,9 @@ fn read_later_writes(dir: &DataDir) -> String {
         false => format!(" --source-wal-dirs {}", dir.wal().display()),
     };
     format!(
-        "keep this directory, which may have the only copy of later writes. To read them, run \
+        "keep this directory, which may have the only copy of some writes. To read them, run \
          `quorate utl rescue {}{wal} --output-dir NEW`, and start a member on NEW at unused \
-         addresses. Then replace this member (docs/tasks/recovery.md)",
+         addresses. Then choose which history to keep (docs/tasks/recovery.md)",
         dir.root().display()
     )
 }
