@@ -205,6 +205,8 @@ pub(crate) fn printer(call: &Call) -> Printer {
 /// Sets flags that are missing from the command line from their `ETCDCTL_*` variables.
 pub(super) fn take_environment(call: &mut Call) -> Outcome {
     let (mut used, mut shadowed) = (Vec::new(), Vec::new());
+    // The variable may be set for other commands, but the flag is meant for this one.
+    let has_password_flag = !call.values.text("password").is_empty();
     for flag in &call.inherited {
         let variable = variable(flag.name);
         if call.values.changed(flag.name) {
@@ -238,6 +240,9 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
             let setting = format!("{name}={}", if value.is_empty() { "" } else { HIDDEN });
             log("warn", "unrecognized environment variable", &[("environment-variable", &setting)]);
         }
+    }
+    if has_password_flag && call.values.text("user").is_empty() {
+        return Err(failure::bad_args("--password has no effect without --user; add that flag"));
     }
     Ok(())
 }
