@@ -250,7 +250,7 @@ fn crash_while_opening(image: &Image, history: &History, rng: &mut Rng) -> u64 {
 #[test]
 fn a_power_loss_during_a_repair_loses_nothing_more() {
     let mut repairs = 0;
-    for seed in 200..320 {
+    for seed in 200..560 {
         let disk = new_disk();
         let mut rng = Rng::new(seed);
         disk.crash_at(30 + rng.below(40));
