@@ -40,9 +40,10 @@ pub(crate) fn reset(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
 pub fn erase_nonce(disk: &dyn Disk, dir: &DataDir) -> Result<Record, StartError> {
     let mut record = read(disk, dir)?;
     if record.nonce.take().is_some() {
-        // A killed process may have created the WAL without syncing its name.
-        if let Some(parent) = dir.wal().parent().filter(|it| !it.as_os_str().is_empty()) {
-            disk.sync_dir(parent).map_err(directory(parent, "sync"))?;
+        // A killed process may have created the WAL without syncing the names of its first segment
+        // and its directory.
+        for path in dir.wal().ancestors().take(2).filter(|it| !it.as_os_str().is_empty()) {
+            disk.sync_dir(path).map_err(directory(path, "sync"))?;
         }
         write(disk, dir, &record)?;
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use base::{ClusterId, LogIndex, MemberId};
-use node::start::Stamp;
+use base::{ClusterId, LogIndex, MemberId, Rng};
+use node::start::{Nonce, Record, Stamp};
 use prost::Message;
 use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, HardState};
 use storage::bolt::Database;
@@ -14,7 +14,7 @@ use store::StoreOptions;
 use worker::bootstrap::{
     self, FileOptions, Forced, Identity, InitialMember, Opened, Role, StartError,
 };
-use worker::stamps;
+use worker::{join_record, stamps};
 
 pub(crate) fn files() -> FileOptions {
     FileOptions {
@@ -70,6 +70,29 @@ fn initial_members_write_the_same_entries_independently() {
     assert_eq!(changes(&opened.restored.entries), expected);
     let state = opened.restored.hard_state;
     assert_eq!((state.term(), state.vote(), state.commit()), (1, 0, 3));
+}
+
+#[test]
+fn a_log_that_a_killed_process_has_named_is_durable_once_the_nonce_is_erased() {
+    let identity = Identity { member: MemberId(7), cluster: ClusterId(9) };
+    let (dir, mut rng) = (directory(), Rng::new(1));
+    for operation in 0.. {
+        let disk = SimDisk::new(1);
+        let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+        let record = Record { nonce: Some(Nonce(1)), ..Record::default() };
+        join_record::write(&disk, &dir, &record).unwrap();
+        disk.crash_at(disk.operations() + operation);
+        if bootstrap::join(&shared, &dir, identity, &files()).is_ok() && !disk.crashed() {
+            break;
+        }
+        disk.restart();
+        bootstrap::join(&shared, &dir, identity, &files()).unwrap();
+        join_record::erase_nonce(&disk, &dir).unwrap();
+        for _ in 0..20 {
+            let after = SimDisk::from_image(&disk.image(&mut rng), 1).unwrap();
+            assert!(dir.is_initialized(&after).unwrap(), "killed at operation {operation}");
+        }
+    }
 }
 
 #[test]
