@@ -109,7 +109,7 @@ fn main() -> ExitCode {
                 return ExitCode::FAILURE;
             }
             let hint = words.first().and_then(|word| hint(&name, word.to_str()?));
-            let code = server::main(words);
+            let code = quorate_server::main(words);
             if let Some(hint) = hint {
                 cli::output::report(hint);
             }

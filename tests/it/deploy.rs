@@ -120,7 +120,7 @@ fn the_static_pod_asks_for_what_is_there() {
     {
         let get = &container[probe]["httpGet"];
         assert_eq!(get["path"], path);
-        assert!(server::is_probe(path), "{path} is served");
+        assert!(quorate_server::is_probe(path), "{path} is served");
         assert_eq!(get["port"].to_string(), metrics.port());
         assert_eq!(get["host"], metrics.host());
         assert_eq!(get["scheme"], "HTTP");

@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
-use recipes::stm::{self, Isolation};
-use recipes::{Client, Result, Session, Txn};
+use quorate_recipes::stm::{self, Isolation};
+use quorate_recipes::{Client, Result, Session, Txn};
 
 use crate::member::{Member, within};
 

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use base::Rng;
-use recipes::{Client, Error, Lock, Session, Txn};
+use quorate_recipes::{Client, Error, Lock, Session, Txn};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use recipes::{Client, Session};
+use quorate_recipes::{Client, Session};
 use rustix::process::Signal;
 use tempfile::TempDir;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base::Rng;
-use recipes::{Element, PriorityQueue, Queue, Session, Txn};
+use quorate_recipes::{Element, PriorityQueue, Queue, Session, Txn};
 use tokio::task::JoinSet;
 
 use crate::member::{Member, within};

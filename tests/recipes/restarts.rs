@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use recipes::discovery::{Instance, Watcher, register};
-use recipes::stm::{self, Isolation};
-use recipes::{
+use quorate_recipes::discovery::{Instance, Watcher, register};
+use quorate_recipes::stm::{self, Isolation};
+use quorate_recipes::{
     Barrier, Config, Counter, DoubleBarrier, Election, Received, Result, RwLock, Session, Topic,
 };
 use tokio::task::JoinSet;

@@ -1,6 +1,6 @@
 //! Tests the recipes with a user who has only the minimum permissions.
 
-use recipes::{Client, Error, Lock, Queue, Received, Session, Topic};
+use quorate_recipes::{Client, Error, Lock, Queue, Received, Session, Topic};
 
 use crate::member::{Member, within};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use recipes::discovery::{Instance, Watcher, channel, register};
-use recipes::{Client, Follower, News, Received, Session, Topic};
+use quorate_recipes::discovery::{Instance, Watcher, channel, register};
+use quorate_recipes::{Client, Follower, News, Received, Session, Topic};
 
 use crate::member::{Member, within};
 

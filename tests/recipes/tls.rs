@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_recipes::{Client, Error, Lock, Session, Tls};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use recipes::{Client, Error, Lock, Session, Tls};
 
 use crate::member::within;
 use crate::process::{Server, run};

@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Barrier, Error, Result};
+use quorate_recipes::{Barrier, Error, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

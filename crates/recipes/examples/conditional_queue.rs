@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{ConditionalQueue, Error, Release, Result};
+use quorate_recipes::{ConditionalQueue, Error, Release, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Config, Result};
+use quorate_recipes::{Config, Result};
 
 fn parse(value: Option<&[u8]>) -> std::result::Result<u32, String> {
     let text = String::from_utf8_lossy(value.unwrap_or(b"1"));

@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Counter, Result};
+use quorate_recipes::{Counter, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

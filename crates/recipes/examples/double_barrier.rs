@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{DoubleBarrier, Result};
+use quorate_recipes::{DoubleBarrier, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

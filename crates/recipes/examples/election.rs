@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Election, Error, Result};
+use quorate_recipes::{Election, Error, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Error, Lock, Result};
+use quorate_recipes::{Error, Lock, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

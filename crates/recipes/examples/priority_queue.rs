@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Error, PriorityQueue, Result};
+use quorate_recipes::{Error, PriorityQueue, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

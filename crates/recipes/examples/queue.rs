@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Error, Queue, Result};
+use quorate_recipes::{Error, Queue, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

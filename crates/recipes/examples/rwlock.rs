@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Error, Result, RwLock};
+use quorate_recipes::{Error, Result, RwLock};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

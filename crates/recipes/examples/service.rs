@@ -3,8 +3,8 @@
 
 mod common;
 
-use recipes::Result;
-use recipes::discovery::{Instance, Watcher, register};
+use quorate_recipes::Result;
+use quorate_recipes::discovery::{Instance, Watcher, register};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

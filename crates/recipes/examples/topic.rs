@@ -3,7 +3,7 @@
 
 mod common;
 
-use recipes::{Received, Result, Topic};
+use quorate_recipes::{Received, Result, Topic};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> std::process::ExitCode {

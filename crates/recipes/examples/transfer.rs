@@ -3,8 +3,8 @@
 
 mod common;
 
-use recipes::Result;
-use recipes::stm::{self, Isolation, Transaction};
+use quorate_recipes::Result;
+use quorate_recipes::stm::{self, Isolation, Transaction};
 
 async fn balance(tx: &Transaction, key: &str) -> Result<i64> {
     let value = tx.get(key).await?;

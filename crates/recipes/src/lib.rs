@@ -64,3 +64,8 @@ pub use session::Session;
 pub use tls::Tls;
 pub use topic::{Received, Subscriber, Topic};
 pub use txn::{Committed, Condition, Txn};
+
+/// Compiles the code examples in `docs/tasks/recipes.md` as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/tasks/recipes.md")]
+struct Page;

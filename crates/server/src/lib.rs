@@ -46,3 +46,8 @@ pub use node::Priority;
 pub use protocols::http::is_probe;
 pub use settings::capacities::Capacities;
 pub use settings::start_error::StartError;
+
+/// Runs the code examples in `docs/tasks/embedding.md` as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/tasks/embedding.md")]
+struct Page;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use recipes::{Client, ConditionalQueue, Error, Release, Session};
-use server::{Capacities, Config, Server};
+use quorate_recipes::{Client, ConditionalQueue, Error, Release, Session};
+use quorate_server::{Capacities, Config, Server};
 
 use super::{Member, TIMEOUT, config, finishes};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::url::Url;
 use proto::etcdserverpb::{MemberListRequest, MemberListResponse, RangeRequest};
-use server::{Capacities, Config, ServeError, Server};
+use quorate_server::{Capacities, Config, ServeError, Server};
 
 use super::{Client, Member, TIMEOUT, config};
 

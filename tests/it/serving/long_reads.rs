@@ -14,7 +14,7 @@ use proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use proto::mvccpb::KeyValue;
-use server::Capacities;
+use quorate_server::Capacities;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
@@ -441,8 +441,9 @@ async fn responses_that_are_being_read_outlast_the_start_of_a_stop() {
     let directory = tempfile::tempdir().unwrap();
     // At shutdown, open requests get the request timeout to finish, which grows with the election
     // timeout.
-    let config = server::Config { election_timeout_ms: 30_000, ..super::config(directory.path()) };
-    let handle = server::Server::start(config).unwrap();
+    let config =
+        quorate_server::Config { election_timeout_ms: 30_000, ..super::config(directory.path()) };
+    let handle = quorate_server::Server::start(config).unwrap();
     handle.wait_ready(super::TIMEOUT).unwrap();
     let client = Client::connect(&handle.client_addresses()[0]).await;
     let rows = fill(&client, 100, 20_000, 1).await;

@@ -9,7 +9,7 @@ use proto::etcdserverpb::{
     RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
 use proto::mvccpb::KeyValue;
-use server::Capacities;
+use quorate_server::Capacities;
 
 use super::long_reads::{LIMIT, fill, tiny};
 use super::{Client, Member};

@@ -10,7 +10,7 @@ mod watches;
 use std::path::Path;
 use std::time::Duration;
 
-use server::{Capacities, Config, Handle, Server};
+use quorate_server::{Capacities, Config, Handle, Server};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The configuration of a single member on free loopback ports.
 fn config(directory: &Path) -> Config {
-    server::set_log_level(server::LogLevel::Error);
+    quorate_server::set_log_level(quorate_server::LogLevel::Error);
     Config::loopback(directory.join("data"))
 }
 

@@ -6,7 +6,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, WatchCreateRequest, WatchRequest,
 };
-use server::Capacities;
+use quorate_server::Capacities;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpSocket;
 use tokio_stream::wrappers::ReceiverStream;

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use recipes::{Client, Result, Session};
+use quorate_recipes::{Client, Result, Session};
 use tokio::sync::mpsc;
 
 /// The session TTL: how long an example's locks remain after its process is killed.
@@ -40,11 +40,13 @@ pub(crate) fn arguments(
         #[cfg(feature = "tls")]
         files => {
             let [ca, cert, key] = files.map(Option::unwrap_or_default);
-            let tls = recipes::Tls::new().with_ca(ca).with_certificate(cert, key);
+            let tls = quorate_recipes::Tls::new().with_ca(ca).with_certificate(cert, key);
             Client::secure(endpoints.split(','), &tls)?
         }
         #[cfg(not(feature = "tls"))]
-        _ => Err(recipes::Error::Invalid("for TLS, pass `--features tls` to cargo".to_owned()))?,
+        _ => Err(quorate_recipes::Error::Invalid(
+            "for TLS, pass `--features tls` to cargo".to_owned(),
+        ))?,
     };
     let client = match user.as_deref().and_then(|user| user.split_once(':')) {
         Some((name, password)) => client.with_user(name, password),
@@ -64,7 +66,8 @@ pub(crate) async fn session(
 
 /// Parses a numeric argument.
 pub(crate) fn number<T: std::str::FromStr>(word: &str) -> Result<T> {
-    word.parse().map_err(|_| recipes::Error::Invalid(format!("{word:?} is not a valid number")))
+    word.parse()
+        .map_err(|_| quorate_recipes::Error::Invalid(format!("{word:?} is not a valid number")))
 }
 
 /// Returns the lines of stdin as a channel, which closes at the end of the input.

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use config::Outcome;
-use server::{Handle, ServeError, Server};
+use quorate_server::{Handle, ServeError, Server};
 use tempfile::TempDir;
 
 use crate::template::Ids;

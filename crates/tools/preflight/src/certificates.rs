@@ -40,7 +40,7 @@ pub(crate) async fn check(
         report.unchecked(Topic::Tls, message, "Use --pid while the member is running.");
         return None;
     }
-    if let Err(why) = server::check_auth_token(&config.auth_token) {
+    if let Err(why) = quorate_server::check_auth_token(&config.auth_token) {
         let remedy = "Correct the option; an RSA key needs at least 2048 bits.";
         report.refused(Topic::Settings, why, remedy);
     }

@@ -17,7 +17,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::{mvccpb, v3lockpb};
-use recipes::{Lock, Session};
+use quorate_recipes::{Lock, Session};
 use tonic::Status;
 
 use super::range::misused;
@@ -173,7 +173,7 @@ async fn run(
         Locker::None => None,
         Locker::Client | Locker::Rpc => {
             let Context { channel, endpoint, .. } = &client.context;
-            let mut client = recipes::Client::over(channel.clone());
+            let mut client = quorate_recipes::Client::over(channel.clone());
             if let Some(user) = &endpoint.user {
                 client = client.with_user(&user.name, &user.password);
             }
@@ -199,7 +199,7 @@ async fn run(
     Ok(())
 }
 
-fn failed(error: recipes::Error) -> Status {
+fn failed(error: quorate_recipes::Error) -> Status {
     Status::unknown(error.to_string())
 }
 
