@@ -33,7 +33,7 @@ pub fn establish(
     let Opened { identity, restored, .. } = opened;
     let log_term = restored.entries.last().map_or(restored.base.term, |it| Term(it.term()));
     let stored = read(disk, dir);
-    let is_due = |stored| Stamps::is_due(restored.term(), log_term, stored);
+    let is_due = |stored| Stamps::is_due(identity.member, restored.term(), log_term, stored);
     let missing = StampRecord::default();
     if is_due(stored.as_ref().unwrap_or(&missing)) {
         // Such a log has one entry for each founder.

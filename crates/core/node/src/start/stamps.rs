@@ -16,7 +16,7 @@
 //! 4. A successor becomes a founder again only while it has received no entries, and it first
 //!    drops all that it has learned.
 //!
-//! *Absent.* etcd and Quorate before 1.2 show no stamps, so nothing is checked with them.
+//! *Absent.* etcd shows no stamps, so nothing is checked with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -124,11 +124,13 @@ pub struct Stamps {
 }
 
 impl Stamps {
-    /// Whether a directory is blank. It is in `term`, its last entry has `log_term`, and it has
-    /// `stored` these stamps.
-    pub fn is_due(term: Term, log_term: Term, stored: &StampRecord) -> bool {
-        // A successor takes over the term of a leader without promising anything.
-        term == FIRST_TERM || (stored.is_successor && log_term == FIRST_TERM)
+    /// Whether the directory of `member` is blank. It is in `term`, its last entry has `log_term`,
+    /// and it has `stored` these stamps.
+    pub fn is_due(member: MemberId, term: Term, log_term: Term, stored: &StampRecord) -> bool {
+        // A successor takes over the term of a leader without promising anything, and keeps that
+        // term when it begins again. It has promised nothing until it knows another's stamp.
+        let knows_only_itself = stored.stamps.keys().eq([&member.get()]);
+        term == FIRST_TERM || (log_term == FIRST_TERM && (stored.is_successor || knows_only_itself))
     }
 
     /// Stamps such a directory with `fresh`, unless it has `stored` a stamp of its own. What it has

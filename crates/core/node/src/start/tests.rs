@@ -311,12 +311,32 @@ fn a_successor_without_entries_founds_again_when_all_witnesses_have_gone() {
         }
         // A restart has the same effect, whatever term the member has heard of.
         let log_term = Term(1 + u64::from(has_entries));
-        assert_eq!(Stamps::is_due(Term(5), log_term, stamps.record()), !has_entries);
+        assert_eq!(Stamps::is_due(MemberId(2), Term(5), log_term, stamps.record()), !has_entries);
         stamps.meet(&wiped);
         assert!(!stamps.send(MsgPreVote, PEER));
         stamps.lose_witnesses(|id| id == MemberId(3));
         assert_eq!(stamps == first, !has_entries);
     }
+}
+
+#[test]
+fn a_successor_without_entries_stays_blank_however_often_it_restarts() {
+    let is_due = |stamps: &Stamps| Stamps::is_due(MemberId(2), Term(5), Term(1), stamps.record());
+    let survivor = founded(1, &[(1, 10), (2, 20)], &[1, 2]).founding.unwrap();
+    let mut stamps = blank(&StampRecord::default(), 21);
+    stamps.meet(&survivor);
+    for fresh in 22..25 {
+        assert!(is_due(&stamps));
+        stamps = blank(stamps.record(), fresh);
+    }
+    // A founder that may have voted keeps the candidate's stamp, and a joiner is never a founder.
+    let mut voter = stamps.clone();
+    voter.meet(&founded(1, &[(1, 11)], &[]).founding.unwrap());
+    let mut joiner = Stamps::resume(MemberId(2), StampRecord::default());
+    joiner.meet(&founded(1, &[(1, 11)], &[]).founding.unwrap());
+    assert!(!is_due(&voter) && !is_due(&joiner));
+    stamps.meet(&survivor);
+    assert!(stamps.record().is_successor);
 }
 
 #[test]

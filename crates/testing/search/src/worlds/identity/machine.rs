@@ -223,7 +223,7 @@ impl Machine {
         };
         let (fresh, is_alone) =
             (Stamp(unique(("stamp", at, self.wipes))), log.machines().len() == 1);
-        *stamps = match Stamps::is_due(term, term, stamps.record()) {
+        *stamps = match Stamps::is_due(*id, term, term, stamps.record()) {
             true => Stamps::begin(*id, stamps.record(), fresh, is_alone),
             false => Stamps::resume(*id, stamps.record().clone()),
         };
