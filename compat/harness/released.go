@@ -1,15 +1,14 @@
 package harness
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
 	"sync"
 )
 
-// ReleasedCommit is a release of Quorate from which clusters must be able to upgrade. The default is the last one.
-var ReleasedCommit = cmp.Or(os.Getenv("COMPAT_RELEASED_COMMIT"), "6df79263")
+// ReleasedCommit is the last release of Quorate, 1.3.0. Running clusters upgrade only from it.
+const ReleasedCommit = "3a0c3170"
 
 // ReleasedBinary is the binary of that release: the one that COMPAT_RELEASED names, or else one that is built
 // once from the history of this repository.

@@ -27,7 +27,7 @@ var kinds = []kind{
 var mixedHistories = kind{"mixed-histories", atEnd(mixesHistories)}
 
 // allowance returns the kind that allows Quorate's shortfall, if there is one. None allows more serving sides. The kinds
-// also hold against 1.2, which can avoid their refusals by accident: its member has exited at an earlier step.
+// also hold against the last release, which can avoid their refusals by accident: its member has exited at an earlier step.
 func allowance(p procedure, s shortfall) string {
 	for _, k := range kinds {
 		if (s == fewerMembers || s == lostKeys && k.name == mixedHistories.name) && k.matches(p) {

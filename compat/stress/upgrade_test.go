@@ -23,7 +23,6 @@ func TestUpgradeWithUsersBackupAndAutoJoin(t *testing.T) {
 	startRun(t, deploy(t, harness.Released, upgraded)).upgrade(t, "three members")
 }
 
-// This test and the next two need release 1.1 or later.
 func TestUpgradeWithReplica(t *testing.T) {
 	r := startRun(t, deploy(t, harness.Released, upgraded, twoLearners))
 	r.addReplica(t)

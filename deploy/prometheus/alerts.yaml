@@ -189,7 +189,7 @@ groups:
           description: "The member could not rejoin after losing its disk. Remove the setting, and restart one member at a time."
 
       # By default, cert-manager renews exactly 30 days ahead. The delay lets the new file arrive.
-      # A short-lived certificate has a shorter warning time. Quorate 1.0 reports none.
+      # A short-lived certificate has a shorter warning time.
       - alert: quorateCertificateExpiring
         expr: >-
           (quorate_certificate_expiry_timestamp_seconds - time()) / 86400 < 30

@@ -1,4 +1,4 @@
-//! Tests that every command, flag, route and metric of earlier releases still exists.
+//! Tests that every command, flag, route and metric of the last release still exists.
 //!
 //! A line of `tests/released/offered.txt` is `route PATH`, `metric NAME`, or `quorate`, the words
 //! of a command, and its flags.

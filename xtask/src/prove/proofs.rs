@@ -523,11 +523,10 @@ pub(super) const PROOFS: &[Proof] = &[
                 time, both in place and by adding new members. The application notices only \
                 delays. Both builds can lead a mixed cluster and send each other snapshots, with \
                 equal HashKV. A cluster with users, TLS, a backup, a replica and --auto-join is \
-                upgraded under load, also after a restore or --force-new-cluster. Clusters of 1.1, \
-                1.0 and 0.2 can be upgraded too.",
+                upgraded under load, also after a restore or --force-new-cluster.",
         commands: &[
             BUILD,
-            // The tests build these releases from git.
+            // The tests build that release from git.
             compat!(
                 "^TestRollingMigrationUnderLoad$",
                 &[("COMPAT_SCALE", "50/0"), ("COMPAT_MIX", "RQR"), ("COMPAT_SEED", "SEED")]
@@ -536,28 +535,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^(TestMixedClusterAgrees.*|TestLaggingMemberCatchesUpBySnapshot)$",
                 &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
             ),
-            long!("^(TestUpgradeWithReplica|TestUpgradeOf.*)$", &[]),
-            long!(
-                "^TestUpgradeWithReplica$",
-                &[("COMPAT_RELEASED_COMMIT", "1381e69e"), ("COMPAT_RELEASED", "")]
-            ),
-            // Release 1.0 is the last that forgets its tokens, as etcd does.
-            compat!(
-                "^TestTokensLastBesideOtherProducts$",
-                &[
-                    ("COMPAT_MIX", "QQR"),
-                    ("COMPAT_RELEASED_COMMIT", "8fdf373"),
-                    ("COMPAT_RELEASED", "")
-                ]
-            ),
-            long!(
-                "^TestUpgradeWithUsersBackupAndAutoJoin$",
-                &[("COMPAT_RELEASED_COMMIT", "8fdf373"), ("COMPAT_RELEASED", "")]
-            ),
-            long!(
-                "^TestUpgradeWithUsersBackupAndAutoJoin$",
-                &[("COMPAT_RELEASED_COMMIT", "906c8dc"), ("COMPAT_RELEASED", "")]
-            ),
+            long!("^TestUpgrade(With|Of).*$", &[]),
         ],
     },
     Proof {

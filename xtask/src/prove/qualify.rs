@@ -12,9 +12,9 @@ use super::table::{PAGE, Recorded};
 use super::{git, has_changes};
 use crate::job::Job;
 
-/// Quorate 1.2.0, from which clusters are upgraded, and beside which the measurements and the
+/// Quorate 1.3.0, from which clusters are upgraded, and beside which the measurements and the
 /// procedures run.
-const LAST_RELEASE: &str = "6df79263";
+const LAST_RELEASE: &str = "3a0c3170";
 
 /// The proofs, each with its percentage of the full size. Those of safety come first.
 const PARTS: &[(&str, u32)] = &[

@@ -32,7 +32,7 @@ pub struct Confirmation {
 pub struct Reply<'a> {
     /// The member that has answered.
     pub id: MemberId,
-    /// The index of an entry that it has applied. etcd and Quorate before 1.2 do not tell.
+    /// The index of an entry that it has applied. etcd does not tell.
     pub applied: Option<LogIndex>,
     /// The members that it lists.
     pub members: &'a [Member],

@@ -6,7 +6,7 @@
 //! *Invariants.* A member with an origin talks only to members with the same origin, and to members
 //! without one that its own history has admitted, and that have never shown one.
 //!
-//! *Absent.* etcd and Quorate 1.0 show no origin, so nothing is checked with them.
+//! *Absent.* etcd shows no origin, so nothing is checked with it.
 
 use std::fmt;
 

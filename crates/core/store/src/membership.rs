@@ -37,7 +37,7 @@ struct Context {
     member: Member,
     #[serde(rename = "isPromote", default, deserialize_with = "or_default")]
     is_promote: bool,
-    /// The proposer's limit on learners. etcd and Quorate 1.0 write none.
+    /// The proposer's limit on learners. etcd writes none.
     #[serde(rename = "maxLearners")]
     learners_max: Option<usize>,
 }

@@ -1,6 +1,6 @@
 //! Adds a learner that this member has refused, once the log shows that others have accepted it.
 //!
-//! Each member checks an entry of etcd or of Quorate 1.0 against its own `--max-learners`. A member
+//! Each member checks an entry that carries no limit against its own `--max-learners`. A member
 //! can publish its name only after a leader has accepted it. So an unknown member that does so is a
 //! learner that this member has refused.
 

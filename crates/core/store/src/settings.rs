@@ -1,8 +1,8 @@
 //! Keeps a member's own settings from changing what an entry does.
 //!
 //! *Invariant.* The member that proposes a request applies its settings to it, and the entry
-//! carries the result. The settings of the applying member count only for entries of etcd and of
-//! Quorate 1.0, which carry none.
+//! carries the result. The settings of the applying member count only for entries that carry
+//! none, such as etcd's.
 //!
 //! *Contract.* None; see decision 087. etcd ignores what is added here.
 

@@ -190,7 +190,7 @@ impl Shared {
     }
 
     /// The revision at which the quota of `member` raised its `NOSPACE` alarm. `None` if there is
-    /// no alarm, or if a client, etcd or Quorate before 1.2 raised it.
+    /// no alarm, or if its entry names no revision, as those of clients and of etcd do not.
     pub fn quota_alarm(&self, member: MemberId) -> Option<Revision> {
         self.alarms.read().raised_by_quota(member)
     }
@@ -234,7 +234,7 @@ impl Shared {
         self.view.read().core().hashes.all()
     }
 
-    /// Tells whether another member hashes every compaction, as etcd and Quorate 1.0 do. This
+    /// Tells whether another member hashes every compaction, as etcd does. This
     /// member then does so too at any size, so that both answer `HashKV` alike.
     pub fn set_has_hashing_peer(&self, has_hashing_peer: bool) {
         self.has_hashing_peer.store(has_hashing_peer, Ordering::Relaxed);

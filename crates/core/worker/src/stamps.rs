@@ -1,8 +1,8 @@
-//! Keeps the stamps of a cluster's founders in the files `stamps.tmp` and `stamps.json`.
+//! Keeps the stamps of a cluster's founders in the file `stamps.json`.
 //!
-//! The files lie among the log's segments, so that they are copied and removed together with them,
-//! also by tools that know only etcd's files. Quorate 1.2 reads and writes only the first, so the
-//! second counts only if a clean-up of `*.tmp` has removed the first.
+//! The file lies among the log's segments, so that it is copied and removed together with them,
+//! also by tools that know only etcd's files. A directory may have `stamps.tmp` instead, or beside
+//! it. That file is then the newer one, and goes once `stamps.json` is durable.
 //!
 //! *Invariants.* A founder's stamp is durable before the member first takes part in raft. The
 //! stamps of a fork are durable before its log removes the other members.
@@ -17,6 +17,9 @@ use storage::wal::STAMPS;
 
 use crate::bootstrap::{Opened, StartError, directory, members_after};
 use crate::record;
+
+const OLD_FILE: &str = STAMPS[0];
+const FILE: &str = STAMPS[1];
 
 const REMEDY: &str =
     "copy it from another member, or remove only this file if there is no other member";
@@ -43,11 +46,8 @@ pub fn establish(
         return Ok(stamps);
     }
     let stored = stored?;
-    let is_current = |name| {
-        record::read(disk, dir.wal(), name, REMEDY).is_ok_and(|it: StampRecord| it == stored)
-    };
-    if !STAMPS.into_iter().all(is_current) {
-        // One file is enough, so a full disk must not keep the member from starting.
+    if disk.exists(&dir.wal().join(OLD_FILE)).is_ok_and(|exists| exists) {
+        // The old file is enough, so a full disk must not keep the member from starting.
         let _unwritten = write(disk, dir, &stored);
     }
     Ok(Stamps::resume(identity.member, stored))
@@ -76,14 +76,14 @@ pub fn fork(
     write(disk, dir, &record)
 }
 
-/// Reads the record. A directory without the files gives the default record.
+/// Reads the record. A directory without the file gives the default record.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<StampRecord, StartError> {
-    let [first, second] = STAMPS;
-    let has_first = disk.exists(&dir.wal().join(first)).map_err(directory(dir.wal(), "read"))?;
-    record::read(disk, dir.wal(), if has_first { first } else { second }, REMEDY)
+    let has_old = disk.exists(&dir.wal().join(OLD_FILE)).map_err(directory(dir.wal(), "read"))?;
+    record::read(disk, dir.wal(), if has_old { OLD_FILE } else { FILE }, REMEDY)
 }
 
 /// Stores the record durably.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &StampRecord) -> Result<(), StartError> {
-    STAMPS.into_iter().try_for_each(|name| record::write(disk, dir.wal(), name, record))
+    record::write(disk, dir.wal(), FILE, record)?;
+    record::remove(disk, dir.wal(), OLD_FILE)
 }

@@ -41,11 +41,11 @@ fn record(nonce: u64) -> Record {
     Record { nonce: Some(Nonce(nonce)), token: Some(settings().token_hash()), ..Record::default() }
 }
 
-/// An empty member of the first release.
 pub(crate) fn empty(nonce: u64) -> Answer {
     let (nonce, fingerprint) = (Nonce(nonce), settings().fingerprint());
+    let token = Some(settings().token_hash());
     let status =
-        Status::Empty { nonce, fingerprint, token: None, seen: None, restore: None, raised: None };
+        Status::Empty { nonce, fingerprint, token, seen: None, restore: None, raised: None };
     Answer::Reached { status, membership: None }
 }
 
@@ -57,7 +57,7 @@ fn founders(nonces: [u64; 3]) -> Founders {
     Founders {
         fingerprint: settings().fingerprint(),
         nonces: nonces.map(Nonce).into(),
-        cluster: None,
+        cluster: Some(nonces.iter().fold(settings().fingerprint().0, |id, nonce| id ^ nonce)),
         raised: None,
     }
 }
@@ -114,15 +114,27 @@ fn replacing() -> Joiner {
 fn a_cluster_is_founded_after_two_equal_surveys_in_a_row() {
     let mut joiner = joiner();
     for third in [empty(3), empty(4), down(), empty(4)] {
-        assert!(matches!(surveyed(&mut joiner, [empty(1), empty(2), third]), Step::Pause(..)));
+        let mut step = surveyed(&mut joiner, [empty(1), empty(2), third]);
+        if matches!(step, Step::Store(Record { founders: None, .. })) {
+            step = joiner.next(Outcome::Done);
+        }
+        assert!(matches!(step, Step::Pause(..)));
         assert_eq!(joiner.next(Outcome::Done), Step::Survey);
     }
-    let record = Record { founders: Some(founders([1, 2, 4])), ..record(1) };
-    assert_eq!(surveyed(&mut joiner, [empty(1), empty(2), empty(4)]), Step::Store(record.clone()));
+    let founders = founders([1, 2, 4]);
+    let mut agreed = [1, 2, 4].map(empty);
+    for answer in &mut agreed {
+        if let Answer::Reached { status: Status::Empty { seen, .. }, .. } = answer {
+            *seen = founders.cluster;
+        }
+    }
+    let record = Record { seen: founders.cluster, founders: Some(founders), ..record(1) };
+    assert_eq!(surveyed(&mut joiner, agreed), Step::Store(record.clone()));
     assert_eq!(joiner.next(Outcome::Done), Step::Found);
     // The decision survives a restart.
     let (mut restarted, step) = Joiner::new(settings(), record.clone(), Rng::new(0));
-    assert_eq!((step, restarted.next(Outcome::Done)), (Step::Store(record), Step::Found));
+    let stored = Step::Store(Record { seen: None, ..record });
+    assert_eq!((step, restarted.next(Outcome::Done)), (stored, Step::Found));
 }
 
 #[test]

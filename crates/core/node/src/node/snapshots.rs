@@ -219,7 +219,7 @@ impl Node {
     /// Drops applied entries from the in-memory log. Lagging followers get them from the WAL.
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
         // Without the first entry, a new member always gets a snapshot. It must not replay entries
-        // of etcd or Quorate 1.0, because their results would depend on its own settings.
+        // that carry no settings, because their results would depend on its own settings.
         if self.raft.log().base().index == LogIndex(0) {
             self.raft.compact(LogIndex(1), None);
         }

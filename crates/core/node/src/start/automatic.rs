@@ -185,11 +185,8 @@ impl Survey {
         if self.has_raft_traffic {
             return Err(Waiting::UnlistedCluster);
         }
-        // An earlier release reports no token, and takes the fingerprint as the cluster ID.
-        let is_unique =
-            self.statuses().all(|(_, it)| matches!(it, Status::Empty { token: Some(_), .. }));
-        mutant!(FoundWithSameId, let is_unique = false);
-        let cluster = is_unique.then(|| nonces.iter().fold(own.0, |id, nonce| id ^ nonce.0));
+        let cluster = Some(nonces.iter().fold(own.0, |id, nonce| id ^ nonce.0));
+        mutant!(FoundWithSameId, let cluster = None);
         Ok(Founders { fingerprint: own, nonces, cluster, raised })
     }
 }

@@ -16,8 +16,7 @@ use thiserror::Error;
 use super::{Founding, Stamps};
 use crate::origin::{Origin, Record};
 
-/// What is known about the history of one data directory. etcd shows only its cluster ID, and
-/// Quorate 1.1 no stamps.
+/// What is known about the history of one data directory. etcd shows only its cluster ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct History {
     /// The cluster ID.

@@ -40,7 +40,7 @@ pub struct Founders {
     pub fingerprint: Fingerprint,
     /// One nonce for each listed member.
     pub nonces: Vec<Nonce>,
-    /// The cluster ID, which depends on the nonces. `None` if a founder runs an earlier release.
+    /// The cluster ID, which depends on the nonces. A stored record may lack it.
     pub cluster: Option<u64>,
     /// The first revision of a restored cluster: the highest that a founder has proposed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,7 +149,7 @@ pub enum Status {
         nonce: Nonce,
         /// Identifies the member's configuration.
         fingerprint: Fingerprint,
-        /// `None` from an earlier release.
+        /// The recorded token.
         token: Option<TokenHash>,
         /// See [`Record::seen`].
         seen: Option<u64>,

@@ -92,8 +92,8 @@ impl Founding {
         founder.or_else(unstamped).map(MemberId)
     }
 
-    /// Finds a founder with a stamp here that has started without one in `old`, which etcd or an
-    /// earlier release has founded.
+    /// Finds a founder with a stamp here that has started without one in `old`, a cluster that was
+    /// founded without stamps.
     fn unstamped_in(&self, old: &Self) -> Option<u64> {
         // An etcd member passes no stamps on, so they can be missing within one history too. A
         // member that has started on both sides shows that, unless it has a new directory here.

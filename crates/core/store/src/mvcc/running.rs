@@ -88,7 +88,7 @@ pub struct Digests {
     /// The digest for each recently finished compaction, by its revision. 0 means no compaction.
     pub sums: BTreeMap<i64, u64>,
     /// The member's present order of permissions, which is no part of the digest. A server adds it
-    /// to its answer, from Quorate 1.2 on.
+    /// to its answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role_order: Option<RoleOrder>,
 }

@@ -151,15 +151,24 @@ fn leaving_a_cluster_keeps_all_entries_and_drops_other_members() {
 }
 
 #[test]
-fn either_file_keeps_the_stamps() {
+fn stamps_in_the_old_file_win_and_move_to_the_new_one() {
     let disk = found();
     let mut opened = open(&disk).unwrap();
-    let stored = stamps::establish(&*disk, &directory(), &opened, false, Stamp(1)).unwrap();
+    let first = stamps::establish(&*disk, &directory(), &opened, false, Stamp(1)).unwrap();
     opened.restored.hard_state.term = Some(2);
-    for name in [wal::STAMPS; 2].concat() {
-        disk.remove(&directory().wal().join(name)).unwrap();
-        let found = stamps::establish(&*disk, &directory(), &opened, false, Stamp(2)).unwrap();
-        assert_eq!(found.record(), stored.record(), "without {name}");
+    let mut newer = first.record().clone();
+    newer.stamps.insert(77, Stamp(7));
+    let [old, new] = wal::STAMPS.map(|name| directory().wal().join(name));
+    for has_both in [true, false] {
+        storage::record::write(&*disk, directory().wal(), wal::STAMPS[0], &newer).unwrap();
+        if !has_both {
+            disk.remove(&new).unwrap();
+        }
+        for _start in 0..2 {
+            let found = stamps::establish(&*disk, &directory(), &opened, false, Stamp(2)).unwrap();
+            assert_eq!(found.record(), &newer);
+            assert!(!disk.exists(&old).unwrap());
+        }
     }
 }
 

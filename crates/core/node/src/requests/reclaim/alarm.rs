@@ -1,7 +1,7 @@
 //! Tracks the alarm that this member's quota has raised.
 //!
-//! The store records who raised an alarm and when, but etcd and Quorate 1.1 do not. For their
-//! sake the caller also saves [`QuotaAlarm::raised_at`] in a file.
+//! The store records who raised an alarm and when, but etcd does not. For its sake the caller
+//! also saves [`QuotaAlarm::raised_at`] in a file.
 
 use base::{MemberId, Revision};
 use store::Shared;

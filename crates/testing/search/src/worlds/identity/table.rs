@@ -26,7 +26,7 @@ struct First {
     entry: Entry,
     /// The steps that lead to it from empty machines.
     script: &'static str,
-    /// Whether etcd or a release before 1.2 has taken those steps.
+    /// Whether those steps have left no stamps, as with etcd.
     has_no_stamps: bool,
     /// The machines that differ only in their names.
     twins: Set,
@@ -141,7 +141,7 @@ pub(in crate::worlds) const SEARCHES: &[Search] = &[
         mutants: &[Mutant::StampsIgnored],
     },
     Search {
-        name: "identity-before-1.2",
+        name: "identity-without-stamps",
         start: |size| {
             let text = "a, b and c run, and were founded without stamps";
             First {
