@@ -1,12 +1,8 @@
 module quorate/compat
 
-go 1.26.0
+go 1.27.0
 
-tool (
-	github.com/summerwind/h2spec/cmd/h2spec
-	// Built by the harness: the tool as it is released.
-	go.etcd.io/etcd/etcdutl/v3
-)
+tool github.com/summerwind/h2spec/cmd/h2spec
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
@@ -15,7 +11,6 @@ require (
 	go.etcd.io/etcd/api/v3 v3.7.5
 	go.etcd.io/etcd/client/pkg/v3 v3.7.5
 	go.etcd.io/etcd/client/v3 v3.7.5
-	go.etcd.io/etcd/etcdctl/v3 v3.7.5
 	go.etcd.io/etcd/server/v3 v3.7.5
 	go.etcd.io/etcd/tests/v3 v3.7.5
 	go.etcd.io/etcd/v3 v3.7.1
@@ -76,7 +71,7 @@ require (
 	github.com/summerwind/h2spec v2.2.1+incompatible // indirect
 	github.com/tmc/grpc-websocket-proxy v0.0.0-20220101234140-673ab2c3ae75 // indirect
 	github.com/xiang90/probing v0.0.0-20221125231312-a49e3df8f510 // indirect
-	go.etcd.io/etcd/etcdutl/v3 v3.7.5 // indirect
+	go.etcd.io/etcd/etcdctl/v3 v3.7.5 // indirect
 	go.etcd.io/etcd/pkg/v3 v3.7.5 // indirect
 	go.etcd.io/gofail v0.2.0 // indirect
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect

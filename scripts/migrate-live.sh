@@ -37,7 +37,7 @@ trap 'exit 1' INT TERM
 [ -f "$QUORATE" ] && [ -x "$QUORATE" ] || fail "$QUORATE not found; run cargo build --release, or set QUORATE"
 if [ -z "${ETCD:-}" ] || [ -z "${ETCDCTL:-}" ]; then
     say "building real etcd"
-    (cd "$root/compat" && go build -o bin/ ./cmd/etcd ./cmd/etcdctl)
+    (cd "$root/compat/etcd37" && go build -o ../bin/ ./cmd/...)
     ETCD=$bin/etcd ETCDCTL=$bin/etcdctl
 fi
 (cd "$root/compat" && go build -o bin/ ./cmd/load)

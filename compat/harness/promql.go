@@ -11,7 +11,7 @@ import (
 
 var promql = sync.OnceValues(func() (string, error) {
 	bin := filepath.Join(Root(), "bin", "promql")
-	return bin, goBuild(filepath.Join(Root(), "promql"), bin, ".")
+	return bin, goBuild(filepath.Join(Root(), "promql"), nil, bin, ".")
 })
 
 // Promql runs Prometheus's query engine (see promql/main.go). Input and output are JSON.

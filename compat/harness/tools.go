@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -20,18 +21,27 @@ type Tools struct {
 }
 
 // oracleToolchain is the Go version that etcd's release was built with. The go command downloads it. A newer version
-// changes some of etcd's answers, such as its errors for bad JSON. The modules that goBuild builds must not require one.
-const oracleToolchain = "go1.26.12"
+// changes some of etcd's answers, such as its errors for bad JSON. The modules of the references must not require one.
+const oracleToolchain = "GOTOOLCHAIN=go1.26.12"
 
-// goBuild builds packages of the module in dir, unless COMPAT_PREPARED says that cmd/prepare has built everything.
-func goBuild(dir, output string, packages ...string) error {
+// goBuild builds packages of the module in dir with the variables of env, unless COMPAT_PREPARED says that cmd/prepare
+// has built everything.
+func goBuild(dir string, env []string, output string, packages ...string) error {
 	if os.Getenv("COMPAT_PREPARED") != "" {
 		return nil
 	}
 	// The first process writes the programs. The others then find them up to date, and leave them in place.
 	defer lock("build")()
 	// Omit debug information, which cuts the link time by a third.
-	return run(dir, "env", append([]string{"GOTOOLCHAIN=" + oracleToolchain, "go", "build", "-ldflags=-w", "-o", output}, packages...)...)
+	return run(dir, "env", slices.Concat(env, []string{"go", "build", "-ldflags=-w", "-o", output}, packages)...)
+}
+
+// buildReference builds the commands in the module of an etcd release, and more packages, into the directory bin.
+func buildReference(module, bin string, more ...string) error {
+	if err := os.MkdirAll(bin, 0o755); err != nil {
+		return err
+	}
+	return goBuild(filepath.Join(Root(), module), []string{oracleToolchain}, bin+string(filepath.Separator), append(more, "./cmd/...")...)
 }
 
 var tools = sync.OnceValues(loadTools)
@@ -67,18 +77,14 @@ func buildEtcd() (string, error) {
 		return bin, nil // another release, built by `cargo xtask upstream`
 	}
 	bin := filepath.Join(Root(), "bin")
-	if err := os.MkdirAll(bin, 0o755); err != nil {
-		return "", err
-	}
-	return bin, goBuild(Root(), bin+string(filepath.Separator),
-		"./cmd/etcd", "./cmd/etcdctl", "go.etcd.io/etcd/etcdutl/v3")
+	return bin, buildReference("etcd37", bin, "go.etcd.io/etcd/etcdutl/v3")
 }
 
 // program builds a main package of this module or of its dependencies once.
 func program(name, source string) func() (string, error) {
 	return sync.OnceValues(func() (string, error) {
 		path := filepath.Join(Root(), "bin", name)
-		return path, goBuild(Root(), path, source)
+		return path, goBuild(Root(), nil, path, source)
 	})
 }
 
@@ -124,10 +130,7 @@ func loadTools() (*Tools, error) {
 func other(release, module string) func() (string, error) {
 	return sync.OnceValues(func() (string, error) {
 		bin := filepath.Join(Root(), "bin", release)
-		if err := os.MkdirAll(bin, 0o755); err != nil {
-			return "", err
-		}
-		return filepath.Join(bin, "etcd"), goBuild(filepath.Join(Root(), module), bin+string(filepath.Separator), "./cmd/...")
+		return filepath.Join(bin, "etcd"), buildReference(module, bin)
 	})
 }
 

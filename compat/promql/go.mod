@@ -1,6 +1,6 @@
 module quorate/compat/promql
 
-go 1.26.7
+go 1.27.0
 
 require (
 	github.com/beorn7/perks v1.0.1 // indirect

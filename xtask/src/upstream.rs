@@ -81,8 +81,9 @@ pub(crate) fn run(root: &Path, version: &str) -> Result<()> {
 
 /// Creates a Go module that builds the same tools as `compat/`, with no etcd release chosen yet.
 fn prepare(compat: &Path, folder: &Path) -> Result<()> {
-    for name in ["etcd", "etcdctl", "messages"] {
-        let (from, to) = (compat.join("cmd").join(name), folder.join("cmd").join(name));
+    for (module, name) in [("etcd37", "etcd"), ("etcd37", "etcdctl"), (".", "messages")] {
+        let command = Path::new("cmd").join(name);
+        let (from, to) = (compat.join(module).join(&command), folder.join(command));
         fs::create_dir_all(&to)?;
         for file in fs::read_dir(&from)? {
             let file = file?;

@@ -7,7 +7,8 @@ use super::{File, Finding, web};
 const HOME: &str = "crates/core/base/src/etcd.rs";
 
 /// The Go module files that select an etcd release, each with the module that it must require.
-const GO_MODULES: [(&str, &str); 3] = [
+const GO_MODULES: [(&str, &str); 4] = [
+    ("compat/etcd37/go.mod", "go.etcd.io/etcd/server/v3"),
     ("compat/go.mod", "go.etcd.io/etcd/server/v3"),
     ("compat/rivals/go.mod", "go.etcd.io/etcd/client/v3"),
     ("examples/go/go.mod", "go.etcd.io/etcd/client/v3"),
@@ -17,8 +18,9 @@ const GO_MODULES: [(&str, &str); 3] = [
 const POD: &str = "deploy/kubernetes/etcd.yaml";
 
 /// The files that may name a release: records of history or measurements, and lists of modules.
-const HISTORY: [&str; 6] = [
+const HISTORY: [&str; 7] = [
     "CHANGELOG.md",
+    "compat/etcd37/go.",
     "compat/rivals/go.",
     "compat/go.",
     "examples/go/go.",
