@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [lint, rust, etcd]
+        part: [lint, rust, compat, clients, packages]
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup

@@ -73,13 +73,12 @@ const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "inte
 
 /// The groups of steps that can run alone, for example on separate machines. Together with
 /// `cargo xtask lint` they cover all steps.
-const PARTS: [(&str, &[&str]); 3] = [
+const PARTS: [(&str, &[&str]); 5] = [
     ("source", &["source"]),
     ("rust", &["build", "test", "sockets", "sim", "search", "count"]),
-    (
-        "etcd",
-        &["npm", "install", "build", "compat", "suites", "examples", "web", "package", "chart"],
-    ),
+    ("compat", &["build", "compat"]),
+    ("clients", &["npm", "install", "build", "suites", "examples", "web"]),
+    ("packages", &["build", "package", "chart"]),
 ];
 
 /// Runs the steps of one of the [`PARTS`], or all steps.
@@ -87,14 +86,14 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
     let chosen = PARTS.iter().find(|(name, _)| Some(*name) == part);
     ensure!(
         chosen.is_some() == part.is_some(),
-        "unknown part; expected source, rust, etcd or lint"
+        "unknown part; expected source, rust, compat, clients, packages or lint"
     );
     let includes = |step: &str| chosen.is_none_or(|(_, steps)| steps.contains(&step));
     let go_builds = Background::new(root.join("target/go-builds.log"));
     let release_builds = Background::new(root.join("target/release-builds.log"));
     let web_builds = Background::new(root.join("target/web-builds.log"));
     let lint = Background::new(root.join("target/lint.log"));
-    if includes("compat") && crate::tools::missing(&["go"]).is_none() {
+    if (includes("compat") || includes("suites")) && crate::tools::missing(&["go"]).is_none() {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
     let steps: [Step<'_>; 16] = [
@@ -108,7 +107,7 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
         ("search", &search),
         ("count", &count_instructions),
         ("compat", &|root| compat(root, &go_builds, includes("lint").then_some(&lint))),
-        ("suites", &etcd_suites),
+        ("suites", &|root| etcd_suites(root, (!includes("compat")).then_some(&go_builds))),
         ("examples", &examples::test),
         ("web", &|root| web::run(root, &web_builds)),
         ("package", &packaging::run),
@@ -302,9 +301,11 @@ fn compat(root: &Path, go_builds: &Background, lint: Option<&Background>) -> Res
 }
 
 /// Runs the quick tests of etcd's own suites. They have timeouts of a few seconds that we cannot
-/// change, so they do not run beside the comparisons.
-fn etcd_suites(root: &Path) -> Result<Outcome> {
+/// change, so they do not run beside the comparisons. `go_builds` is given unless an earlier step
+/// has waited for them.
+fn etcd_suites(root: &Path, go_builds: Option<&Background>) -> Result<Outcome> {
     need!(["go", "ip"]);
+    go_builds.map_or(Ok(()), Background::wait)?;
     if !crate::fuzz::can_isolate(root) {
         return Ok(Outcome::Skipped("no network namespace can be created".into()));
     }

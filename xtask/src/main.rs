@@ -30,7 +30,8 @@ const USAGE: &str = "usage: cargo xtask TASK
   test [ARGUMENTS]     run `cargo test --workspace`, reusing the libraries of the release build
   test SUBJECT [--rust]  build incrementally, and run the Rust and Go tests of one subject
   subjects             list the subjects
-  ci [PART]            run all checks that a change must pass, or a part: source, rust, etcd, lint
+  ci [PART]            run all checks that a change must pass, or a part: source, rust, compat,
+                       clients, packages, lint
   lint                 run the checks that only read the source: format, clippy, docs, licences
   tidy                 check the project's own style rules
   cluster [MEMBERS]    run three members on 2379, 22379 and 32379, until ctrl-c
