@@ -68,7 +68,9 @@ fn quote_char(out: &mut String, c: char, delimiter: char) {
 
 /// Returns whether Go prints `c` without escaping it.
 fn is_print(c: char) -> bool {
-    c == ' ' || !matches!(c.general_category_group(), Separator | Other)
+    // The table is slow, so ASCII does without it.
+    matches!(c, ' '..='~')
+        || !c.is_ascii() && !matches!(c.general_category_group(), Separator | Other)
 }
 
 /// Parses the Go string literal at the start of `text`, either `"..."` or a raw literal in

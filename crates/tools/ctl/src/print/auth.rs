@@ -57,7 +57,7 @@ impl AuthOutput {
     }
 
     /// Adds the fields, or returns `None` if etcdctl has no fields format for this response.
-    pub(super) fn fields(&self, fields: &mut Fields) -> Option<()> {
+    pub(super) fn fields(&self, fields: &mut Fields<'_>) -> Option<()> {
         match self {
             AuthOutput::Status(_) | AuthOutput::User { .. } | AuthOutput::Users(_) => return None,
             AuthOutput::Done { header, .. } => fields.header(header.as_ref()),
@@ -154,7 +154,7 @@ mod tests {
 
     fn seen(output: &Output, format: Format) -> String {
         let printer = Printer { format, hex: false, value_only: false };
-        match printer.render(output) {
+        match printer.render(output, &mut |_| panic!("the output is short")) {
             Ok(text) => String::from_utf8_lossy(&text.out).into_owned(),
             Err(Failure { code, text }) => format!("{text}exit {code}\n"),
         }

@@ -7,31 +7,32 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb::KeyValue;
 
-use super::{Output, alarm_type, event_type};
+use super::{Output, PIECE_BYTES, Spill, alarm_type, event_type};
 
 /// Renders `output`, or returns `None` if etcdctl has no fields format for it.
-pub(super) fn render(output: &Output, hex: bool) -> Option<Vec<u8>> {
-    let mut fields = Fields { hex, out: String::new() };
+pub(super) fn render(output: &Output, hex: bool, spill: Spill<'_>) -> Option<Vec<u8>> {
+    let mut fields = Fields { hex, out: String::new(), spill };
     fields.output(output)?;
     Some(fields.out.into_bytes())
 }
 
-pub(super) struct Fields {
+pub(super) struct Fields<'a> {
     hex: bool,
     out: String,
+    spill: Spill<'a>,
 }
 
-impl Fields {
+impl Fields<'_> {
     pub(super) fn line(&mut self, line: &str) {
         self.out.push_str(line);
         self.out.push('\n');
     }
 
-    pub(super) fn field(&mut self, name: &str, value: impl Display) {
+    pub(super) fn field(&mut self, name: impl Display, value: impl Display) {
         let _ = writeln!(self.out, "\"{name}\" : {value}");
     }
 
-    pub(super) fn quoted(&mut self, name: &str, value: &[u8]) {
+    pub(super) fn quoted(&mut self, name: impl Display, value: &[u8]) {
         self.field(name, go::quote(value));
     }
 
@@ -40,7 +41,7 @@ impl Fields {
         if self.hex { self.field(name, format_args!("{id:x}")) } else { self.field(name, id) }
     }
 
-    fn lease(&mut self, name: &str, id: i64) {
+    fn lease(&mut self, name: impl Display, id: i64) {
         if self.hex { self.field(name, format_args!("{id:016x}")) } else { self.field(name, id) }
     }
 
@@ -55,12 +56,15 @@ impl Fields {
     }
 
     fn pair(&mut self, prefix: &str, pair: &KeyValue) {
-        self.quoted(&format!("{prefix}Key"), &pair.key);
-        self.field(&format!("{prefix}CreateRevision"), pair.create_revision);
-        self.field(&format!("{prefix}ModRevision"), pair.mod_revision);
-        self.field(&format!("{prefix}Version"), pair.version);
-        self.quoted(&format!("{prefix}Value"), &pair.value);
-        self.lease(&format!("{prefix}Lease"), pair.lease);
+        self.quoted(format_args!("{prefix}Key"), &pair.key);
+        self.field(format_args!("{prefix}CreateRevision"), pair.create_revision);
+        self.field(format_args!("{prefix}ModRevision"), pair.mod_revision);
+        self.field(format_args!("{prefix}Version"), pair.version);
+        self.quoted(format_args!("{prefix}Value"), &pair.value);
+        self.lease(format_args!("{prefix}Lease"), pair.lease);
+        if self.out.len() >= PIECE_BYTES {
+            (self.spill)(self.out.drain(..).as_str().as_bytes());
+        }
     }
 
     fn output(&mut self, output: &Output) -> Option<()> {

@@ -8,16 +8,16 @@ use std::fmt::Write as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
-use prost::encoding::decode_varint;
+use prost::encoding::{WireType, decode_key, decode_varint};
 use proto::etcdserverpb as pb;
 use proto::json::{self as schema, Kind};
 
-use super::{Health, Output};
+use super::{Health, Output, PIECE_BYTES, Spill};
 
-pub(super) fn render(output: &Output, hex: bool) -> Vec<u8> {
+pub(super) fn render(output: &Output, hex: bool, spill: Spill<'_>) -> Vec<u8> {
     let mut out = match output {
         Output::Del(response) => message(&schema::ETCDSERVERPB_DELETERANGERESPONSE, response),
-        Output::Get(response) => message(&schema::ETCDSERVERPB_RANGERESPONSE, response),
+        Output::Get(response) => range(response, spill),
         Output::Put(response) => message(&schema::ETCDSERVERPB_PUTRESPONSE, response),
         Output::Txn(response) => message(&schema::ETCDSERVERPB_TXNRESPONSE, response),
         Output::Watch(response) => watch(response),
@@ -81,8 +81,8 @@ impl Object {
     }
 
     fn raw(mut self, name: &str, value: &str) -> Object {
-        let comma = if self.0.len() > 1 { "," } else { "" };
-        let _ = write!(self.0, "{comma}\"{name}\":{value}");
+        write_name(&mut self.0, name);
+        self.0.push_str(value);
         self
     }
 
@@ -108,19 +108,8 @@ impl Object {
         }
     }
 
-    /// Adds the fields of a message that prost has encoded, which has omitted the zero fields.
-    fn fields(mut self, descriptor: &schema::Message, mut encoded: &[u8]) -> Object {
-        let mut found = vec![Vec::new(); descriptor.fields.len()];
-        while let Ok(tag) = decode_varint(&mut encoded) {
-            let at = descriptor.fields.iter().position(|field| u64::from(field.number) == tag >> 3);
-            let at = at.expect("a struct and its descriptor are generated from the same file");
-            found[at].push(next_value(descriptor.fields[at].kind, &mut encoded));
-        }
-        for (field, mut values) in descriptor.fields.iter().zip(found) {
-            let is_list = field.is_repeated && !values.is_empty();
-            let value = if is_list { Some(array(values.into_iter())) } else { values.pop() };
-            self = self.some(field.name, value);
-        }
+    fn fields(mut self, descriptor: &schema::Message, encoded: &[u8]) -> Object {
+        write_fields(&mut self.0, descriptor, encoded);
         self
     }
 
@@ -160,23 +149,80 @@ fn message(descriptor: &schema::Message, value: &impl Message) -> String {
     Object::new().fields(descriptor, &value.encode_to_vec()).end()
 }
 
-/// Consumes and formats the value of a field. No printed message has a packed list of numbers.
-fn next_value(kind: Kind, rest: &mut &[u8]) -> String {
-    // This is either the value or the length of the value.
-    let number = decode_varint(rest).expect("prost has encoded the field");
-    let mut body = || rest.split_off(..number as usize).expect("prost has encoded the field");
-    match kind {
-        Kind::Bool => (number != 0).to_string(),
-        Kind::Int64 | Kind::Enum(_) => number.cast_signed().to_string(),
-        Kind::Uint32 | Kind::Uint64 => number.to_string(),
-        Kind::String => string(body()),
-        Kind::Bytes => bytes(body()),
-        // Go holds the member of a oneof in a struct of its own.
-        Kind::Message(inner) if inner.name == schema::ETCDSERVERPB_RESPONSEOP.name => {
-            Object::new().raw("Response", &Object::new().fields(inner, body()).end()).end()
-        }
-        Kind::Message(inner) => Object::new().fields(inner, body()).end(),
+fn write_name(out: &mut String, name: &str) {
+    out.extend([if out.ends_with('{') { "\"" } else { ",\"" }, name, "\":"]);
+}
+
+/// Writes the fields of a message that prost has encoded, which has omitted the zero fields. No
+/// printed message has a packed list of numbers.
+fn write_fields(out: &mut String, descriptor: &schema::Message, mut encoded: &[u8]) {
+    let mut found = Vec::with_capacity(descriptor.fields.len());
+    while let Ok((tag, wire_type)) = decode_key(&mut encoded) {
+        let at = descriptor.fields.iter().position(|field| field.number == tag);
+        let at = at.expect("a struct and its descriptor are generated from the same file");
+        // This is either the value or the length of the value.
+        let number = decode_varint(&mut encoded).expect("prost has encoded the field");
+        let length = if wire_type == WireType::LengthDelimited { number as usize } else { 0 };
+        found.push((at, number, encoded.split_off(..length).expect("prost has encoded the field")));
     }
+    // Go writes the fields in the order of their declaration, and prost in that of their numbers.
+    found.sort_by_key(|(at, ..)| *at);
+    for values in found.chunk_by(|left, right| left.0 == right.0) {
+        let field = &descriptor.fields[values[0].0];
+        write_name(out, field.name);
+        for (at, (_, number, body)) in values.iter().enumerate() {
+            out.extend(field.is_repeated.then_some(if at == 0 { '[' } else { ',' }));
+            write_value(out, field.kind, *number, body);
+        }
+        out.extend(field.is_repeated.then_some(']'));
+    }
+}
+
+fn write_value(out: &mut String, kind: Kind, number: u64, body: &[u8]) {
+    match kind {
+        Kind::Bool => out.push_str(if number == 0 { "false" } else { "true" }),
+        Kind::Int64 | Kind::Enum(_) => _ = write!(out, "{}", number.cast_signed()),
+        Kind::Uint32 | Kind::Uint64 => _ = write!(out, "{number}"),
+        Kind::String => base::go::json_string(out, body),
+        Kind::Bytes => {
+            out.push('"');
+            STANDARD.encode_string(body, out);
+            out.push('"');
+        }
+        Kind::Message(inner) => {
+            // Go holds the member of a oneof in a struct of its own.
+            let is_wrapped = inner.name == schema::ETCDSERVERPB_RESPONSEOP.name;
+            out.push_str(if is_wrapped { "{\"Response\":{" } else { "{" });
+            write_fields(out, inner, body);
+            out.push_str(if is_wrapped { "}}" } else { "}" });
+        }
+    }
+}
+
+/// Formats the response to `get`, and returns the part that it has not spilled.
+fn range(response: &pb::RangeResponse, spill: Spill<'_>) -> String {
+    let pb::RangeResponse { header, ref kvs, more, count } = *response;
+    let descriptor = &schema::ETCDSERVERPB_RANGERESPONSE;
+    let head = pb::RangeResponse { header, ..pb::RangeResponse::default() };
+    let Object(mut out) = Object::new().fields(descriptor, &head.encode_to_vec());
+    if !kvs.is_empty() {
+        write_name(&mut out, "kvs");
+        for (at, pair) in kvs.iter().enumerate() {
+            out.push(if at == 0 { '[' } else { ',' });
+            write_value(
+                &mut out,
+                Kind::Message(&schema::MVCCPB_KEYVALUE),
+                0,
+                &pair.encode_to_vec(),
+            );
+            if out.len() >= PIECE_BYTES {
+                spill(out.drain(..).as_str().as_bytes());
+            }
+        }
+        out.push(']');
+    }
+    let tail = pb::RangeResponse { more, count, ..pb::RangeResponse::default() };
+    Object(out).fields(descriptor, &tail.encode_to_vec()).end()
 }
 
 fn watch(response: &pb::WatchResponse) -> String {

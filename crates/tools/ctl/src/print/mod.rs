@@ -25,6 +25,12 @@ use proto::mvccpb;
 pub(crate) use auth::AuthOutput;
 pub(crate) use cli::output::{Format, print};
 
+/// Output is printed whenever this much of it is ready and a key has ended.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// Takes the output that is ready, so that a large result is not held in memory a second time.
+type Spill<'a> = &'a mut dyn FnMut(&[u8]);
+
 /// A response that a command prints.
 pub(crate) enum Output {
     Del(pb::DeleteRangeResponse),
@@ -109,28 +115,29 @@ pub(crate) struct Text {
 impl Printer {
     /// Prints the output of a command.
     pub(crate) fn print(&self, output: &Output) -> Outcome {
-        let text = self.render(output)?;
-        let errors = crate::hint::add(String::from_utf8_lossy(&text.err).into_owned());
-        report_text(&errors);
         // Kubernetes users pipe the values of `kubectl exec -it ... etcdctl get` into decoders.
         let has_values = matches!(
             output,
             Output::Del(_) | Output::Get(_) | Output::Put(_) | Output::Txn(_) | Output::Watch(_)
         );
-        if has_values && cli::tool::is_etcd_link() {
-            print_raw(&text.out)
-        } else {
-            print(&text.out)
-        }
+        let write = if has_values && cli::tool::is_etcd_link() { print_raw } else { print };
+        let mut written = Ok(());
+        let text = self.render(output, &mut |piece| {
+            if written.is_ok() {
+                written = write(piece);
+            }
+        })?;
+        report_text(&crate::hint::add(String::from_utf8_lossy(&text.err).into_owned()));
+        written.and_then(|()| write(&text.out))
     }
 
-    /// Renders the output of a command without printing it.
-    pub(crate) fn render(&self, output: &Output) -> Outcome<Text> {
+    /// Renders the output of a command, and returns the part that it has not spilled.
+    fn render(&self, output: &Output, spill: Spill<'_>) -> Outcome<Text> {
         let out = match self.format {
-            Format::Simple => return Ok(simple::render(output, self.hex, self.value_only)),
-            Format::Json => json::render(output, self.hex),
+            Format::Simple => return Ok(simple::render(output, self.hex, self.value_only, spill)),
+            Format::Json => json::render(output, self.hex, spill),
             Format::Fields => {
-                fields::render(output, self.hex).ok_or_else(|| unsupported("fields"))?
+                fields::render(output, self.hex, spill).ok_or_else(|| unsupported("fields"))?
             }
             Format::Table => table::render(output)?,
             Format::Protobuf => protobuf(output)?,

@@ -1,17 +1,15 @@
 //! The simple format: short lines for people and shell scripts.
 
-use std::fmt::Write as _;
-
 use base::go;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb::KeyValue;
 
 use super::table::{hash_rows, member_rows, status_rows};
-use super::{Health, Output, Text, alarm_type, event_type};
+use super::{Health, Output, PIECE_BYTES, Spill, Text, alarm_type, event_type};
 
-pub(super) fn render(output: &Output, hex: bool, value_only: bool) -> Text {
-    let mut simple = Simple { hex, value_only, text: Text::default() };
+pub(super) fn render(output: &Output, hex: bool, value_only: bool, spill: Spill<'_>) -> Text {
+    let mut simple = Simple { hex, value_only, text: Text::default(), spill };
     simple.output(output);
     simple.text
 }
@@ -20,13 +18,14 @@ fn cluster(header: Option<&pb::ResponseHeader>) -> u64 {
     header.map_or(0, |header| header.cluster_id)
 }
 
-struct Simple {
+struct Simple<'a> {
     hex: bool,
     value_only: bool,
     text: Text,
+    spill: Spill<'a>,
 }
 
-impl Simple {
+impl Simple<'_> {
     fn line(&mut self, line: &str) {
         self.text.out.extend_from_slice(line.as_bytes());
         self.text.out.push(b'\n');
@@ -111,19 +110,20 @@ impl Simple {
             self.bytes(&pair.key);
         }
         self.bytes(&pair.value);
+        if self.text.out.len() >= PIECE_BYTES {
+            (self.spill)(self.text.out.drain(..).as_slice());
+        }
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
         if self.hex {
-            let mut text = String::with_capacity(bytes.len() * 4);
-            for byte in bytes {
-                let _ = write!(text, "\\x{byte:02x}");
-            }
-            self.line(&text);
+            let digit = |value: u8| b"0123456789abcdef"[usize::from(value & 0xf)];
+            let escape = |byte: &u8| [b'\\', b'x', digit(byte >> 4), digit(*byte)];
+            self.text.out.extend(bytes.iter().flat_map(escape));
         } else {
             self.text.out.extend_from_slice(bytes);
-            self.text.out.push(b'\n');
         }
+        self.text.out.push(b'\n');
     }
 
     fn del(&mut self, response: &pb::DeleteRangeResponse) {

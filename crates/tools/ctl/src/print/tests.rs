@@ -24,7 +24,7 @@ fn pair(key: &'static str, value: &'static [u8]) -> KeyValue {
 
 fn check(output: &Output, format: Format, hex: bool, expected: Expect) {
     let printer = Printer { format, hex, value_only: false };
-    let text = match printer.render(output) {
+    let text = match printer.render(output, &mut |_| panic!("the output is short")) {
         Ok(Text { out, err }) => {
             let err = String::from_utf8_lossy(&err).into_owned();
             String::from_utf8_lossy(&out).into_owned() + &err
@@ -100,7 +100,10 @@ fn values_alone() {
     let kvs = vec![pair("a", b"1"), pair("b", b"")];
     let get = Output::Get(pb::RangeResponse { kvs, ..Default::default() });
     let printer = Printer { format: Format::Simple, hex: false, value_only: true };
-    assert_eq!(printer.render(&get), Ok(Text { out: b"1\n\n".to_vec(), err: Vec::new() }));
+    assert_eq!(
+        printer.render(&get, &mut |_| panic!("the output is short")),
+        Ok(Text { out: b"1\n\n".to_vec(), err: Vec::new() })
+    );
 }
 
 #[test]
@@ -528,4 +531,28 @@ fn endpoints() {
         exit 4
     "]],
     );
+}
+
+#[test]
+fn a_long_result_is_printed_in_pieces_that_add_up() {
+    let one = pair("foo", b"bar");
+    for format in [Format::Simple, Format::Json, Format::Fields] {
+        let printed = |keys| {
+            let kvs = vec![one.clone(); keys];
+            let get =
+                Output::Get(pb::RangeResponse { header: header(), kvs, more: true, count: 3 });
+            let mut pieces = Vec::new();
+            let printer = Printer { format, hex: true, value_only: false };
+            let rest = printer.render(&get, &mut |piece| pieces.push(piece.to_vec())).unwrap().out;
+            pieces.push(rest);
+            assert!(pieces.iter().all(|piece| piece.len() < 2 * PIECE_BYTES));
+            pieces.concat()
+        };
+        // Each further key adds the same text.
+        let (first, second) = (printed(1), printed(2));
+        let same = first.iter().zip(&second).take_while(|(left, right)| left == right).count();
+        let added = &second[same..same + second.len() - first.len()];
+        let expected = [&first[..same], &added.repeat(19_999), &first[same..]].concat();
+        assert!(printed(20_000) == expected, "{format:?}");
+    }
 }
