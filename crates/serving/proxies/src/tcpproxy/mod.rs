@@ -31,6 +31,7 @@ use config::shown_command_line;
 use net::tls::{Algorithms, Server, Settings as Files, handshake_slots};
 use net::{Listener, Stream};
 use process::{descriptors, notify, tls};
+use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::TcpStream;
 
 use crate::accept;
@@ -46,6 +47,12 @@ const DESCRIPTORS_RESERVED: usize = 32;
 
 /// Each client needs two file descriptors: its own connection and a connection to a member.
 const DESCRIPTORS_EACH: usize = 2;
+
+/// The buffer of each connection towards the member.
+const REQUEST_BUFFER_BYTES: usize = 32 << 10;
+
+/// The buffer of each connection towards the client. A list costs two system calls for each buffer.
+const RESPONSE_BUFFER_BYTES: usize = 128 << 10;
 
 /// The pause after accepting a connection has failed, for example for lack of memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -132,7 +139,8 @@ async fn forward(mut client: Stream, remotes: &Remotes) {
                 // If `TCP_NODELAY` cannot be set, the connection still works, with more latency.
                 let _slow = member.set_nodelay(true);
                 // An error on either connection closes both.
-                drop(tokio::io::copy_bidirectional(&mut client, &mut member).await);
+                let (up, down) = (REQUEST_BUFFER_BYTES, RESPONSE_BUFFER_BYTES);
+                drop(copy_bidirectional_with_sizes(&mut client, &mut member, up, down).await);
                 return;
             }
             Err(error) => remotes.failed(&remote, &error),
