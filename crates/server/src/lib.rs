@@ -36,9 +36,9 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
-pub use access::auth::check_auth_token;
 pub use command::main;
 pub use config::{AutoJoin, CertificateUser, ClusterState, Config, Discovery, Tls};
+pub use features::overview_state::obstacles::{StartPart, start_obstacles};
 pub use library::{Handle, ServeError, Server};
 pub use logging::{Level as LogLevel, forward_log, set_level as set_log_level};
 pub use net::Url;

@@ -81,7 +81,7 @@ impl Action<'_> {
     /// The command for one member.
     pub(crate) fn on(self, cluster: &Summary, member: &Observed) -> Command {
         // The caller's own endpoint certainly reaches a single member.
-        let advertised = member.member.client_ur_ls.first().filter(|_| cluster.members.len() > 1);
+        let advertised = member.member().client_ur_ls.first().filter(|_| cluster.members.len() > 1);
         let endpoint = member.endpoint.as_ref().or(advertised).cloned().unwrap_or_default();
         Command(RemedyCommand { endpoint, ..self.for_caller().0 })
     }

@@ -28,7 +28,7 @@ pub(crate) enum Problem {
 
 /// What the metrics of one member say about the backup.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Reported {
+pub(crate) struct Reported {
     is_uploading: bool,
     timeline: Option<String>,
     revision: Option<u64>,
@@ -48,31 +48,27 @@ pub struct Reported {
 
 impl Reported {
     /// `None` if the member has no `--backup-to`.
-    pub fn from_metrics(page: &Page) -> Option<Self> {
+    pub(crate) fn from_metrics(page: Page<'_>) -> Option<Self> {
         let seconds = |name| Duration::try_from_secs_f64(page.number(name)?).ok();
         let time = |name| seconds(name).filter(|time| !time.is_zero());
-        let labels = |name, label| {
-            let series = page.series(name, label).into_iter();
-            series.filter(|(_, value)| *value > 0.0).map(|(text, _)| text.to_owned())
-        };
         let verified = time("quorate_backup_verified_timestamp_seconds");
         let verification_failed = time("quorate_backup_verification_failed_timestamp_seconds");
         let revision = page.number("quorate_backup_restorable_revision");
         Some(Self {
             is_uploading: page.number("quorate_backup_is_uploading")? > 0.0,
-            timeline: labels("quorate_backup_timeline", "timeline").next(),
+            timeline: page.label("quorate_backup_timeline", "timeline").map(str::to_owned),
             revision: revision.filter(|it| *it > 0.0).map(|it| it as u64),
             lag: seconds("quorate_backup_lag_seconds")?,
             verified,
             verification_failed,
             verify_interval: time("quorate_backup_verify_interval_seconds"),
             is_damaged: verification_failed > verified,
-            failing: labels("quorate_backup_failing", "activity").collect(),
+            failing: page.labels("quorate_backup_failing", "activity"),
         })
     }
 
     /// The same state in the form of the `Overview` call.
-    pub fn into_state(self) -> BackupState {
+    pub(crate) fn into_state(self) -> BackupState {
         let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs() as i64);
         BackupState {
             is_uploading: self.is_uploading,
@@ -100,7 +96,7 @@ impl Backup {
     pub fn of(observed: &[Observed], now: Duration) -> Option<Self> {
         let members: Vec<_> = observed
             .iter()
-            .filter_map(|it| Some((it.member.id, Reported::from_metrics(&it.metrics)?)))
+            .filter_map(|it| Some((it.id(), Reported::from_metrics(it.metrics())?)))
             .collect();
         let is_diverged = observed.iter().any(|it| !it.diverged.is_empty());
         (!members.is_empty()).then_some(Self { members, is_diverged, now })
@@ -243,12 +239,9 @@ mod tests {
             "failing{activity=\"delete\"} 0",
         ];
         let lines = samples.iter().chain(&defaults).map(|it| format!("quorate_backup_{it}\n"));
-        let metrics = Page(lines.collect());
-        Observed {
-            member: pb::Member { id, ..pb::Member::default() },
-            metrics,
-            ..Observed::default()
-        }
+        let mut member = Observed::of(pb::Member { id, ..pb::Member::default() });
+        member.readings.get_or_insert_default().metrics = lines.collect();
+        member
     }
 
     fn text(members: &[Observed]) -> String {
@@ -268,7 +261,7 @@ mod tests {
 
     #[test]
     fn members_without_the_metrics_have_no_backup() {
-        assert_eq!(Reported::from_metrics(&Page("etcd_server_has_leader 1\n".to_owned())), None);
+        assert_eq!(Reported::from_metrics(Page("etcd_server_has_leader 1\n")), None);
         assert!(Backup::of(&[Observed::default()], NOW).is_none());
     }
 

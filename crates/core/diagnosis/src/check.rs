@@ -61,7 +61,7 @@ impl Problem {
     }
 
     pub(crate) fn about(self, members: &[&Observed]) -> Self {
-        Self { members: members.iter().map(|it| it.member.id).collect(), ..self }
+        Self { members: members.iter().map(|it| it.id()).collect(), ..self }
     }
 }
 

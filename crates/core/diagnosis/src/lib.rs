@@ -1,9 +1,9 @@
 //! Says what is wrong with a cluster of Quorate or etcd members, and how to fix it.
 //!
 //! ```text
-//!  ctl doctor, cluster status ─────────┐
-//!                                      ├─► Observed ─► Summary ─► rules/ ─► Outcome ─► Diagnosis
-//!  the console's Overview ─► Observer ─┘       └─► record, compared between members
+//!  metrics, reports ─► state ─► MemberState ─┬─ with the tests of ctl ─┬─► Observed
+//!                                            └─ polled by a console ───┘
+//!  Observed, for each member ─► Summary ─► rules/ ─► Outcome ─► Diagnosis
 //! ```
 //!
 //! *Invariants.*
@@ -27,6 +27,7 @@ mod remedy;
 mod rules;
 pub mod settings;
 mod silence;
+pub mod state;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -35,8 +36,7 @@ pub mod text;
 pub use check::{NotChecked, is_recent_trouble, needs_action};
 pub use incident::{Incident, incidents};
 pub use observed::{
-    Certificate, Contents, Inspection, Observed, PeerCertificate, PeerPort, Recheck, clock_offset,
-    withheld_trouble,
+    Certificate, Contents, Inspection, Observed, PeerCertificate, PeerPort, Recheck,
 };
 pub use observer::Observer;
 pub use rules::{REHEARSAL, THROTTLED, diagnose};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::Rejected;
 use proto::etcdserverpb::{ResponseHeader, StatusResponse};
-pub use proto::metrics::Page;
+use proto::quorate::v1::Counters;
 
 /// The beginnings of the names that [`select`] keeps. None has a key or a user in a label.
 const SELECTED: &[&str] = &[
@@ -98,8 +98,8 @@ impl Latency {
 }
 
 /// Keeps the few lines of a response of `/metrics` that the rules and the console's charts read.
-pub fn select(text: &str) -> Page {
-    Page(text.split_inclusive('\n').filter(|line| is_selected(line)).collect())
+pub(crate) fn select(text: &str) -> String {
+    text.split_inclusive('\n').filter(|line| is_selected(line)).collect()
 }
 
 fn is_selected(line: &str) -> bool {
@@ -157,31 +157,67 @@ impl<'a> Sample<'a> {
     }
 }
 
-/// The samples of a metric with any labels.
-pub(crate) fn samples<'a>(page: &'a Page, name: &str) -> Vec<Sample<'a>> {
-    let lines = page.0.lines().filter(|line| line.starts_with(name));
-    lines.filter_map(Sample::parse).filter(|sample| sample.name == name).collect()
-}
+/// Metrics in the text format of Prometheus.
+#[derive(Debug, Clone, Copy)]
+pub struct Page<'a>(pub &'a str);
 
-/// The ID of the member whose metrics these are.
-pub fn member_id(page: &Page) -> Option<u64> {
-    u64::from_str_radix(page.label("etcd_server_id", "server_id")?, 16).ok()
-}
+impl<'a> Page<'a> {
+    /// The samples of a metric with any labels.
+    pub(crate) fn samples(self, name: &str) -> Vec<Sample<'a>> {
+        let lines = self.0.lines().filter(|line| line.starts_with(name));
+        lines.filter_map(Sample::parse).filter(|sample| sample.name == name).collect()
+    }
 
-/// Whether these are the metrics of a Quorate member.
-pub fn is_quorate(page: &Page) -> bool {
-    page.0.contains("\nquorate_")
+    /// The value of a metric that has no labels.
+    pub(crate) fn number(self, name: &str) -> Option<f64> {
+        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    }
+
+    /// The samples of a metric, each with the value of its `label`.
+    pub(crate) fn series(self, name: &str, label: &str) -> Vec<(&'a str, f64)> {
+        self.samples(name).iter().map(|it| (it.label(label), it.value)).collect()
+    }
+
+    /// The values of `label` for which a metric is above 0.
+    pub(crate) fn labels(self, name: &str, label: &str) -> Vec<String> {
+        let series = self.series(name, label).into_iter();
+        series.filter(|(_, value)| *value > 0.0).map(|(text, _)| text.to_owned()).collect()
+    }
+
+    /// The text of a metric that carries its information in a label.
+    pub(crate) fn label(self, name: &str, label: &str) -> Option<&'a str> {
+        self.series(name, label).first().map(|(text, _)| *text)
+    }
+
+    /// The totals that the console's overview shows. A missing metric counts as 0.
+    pub(crate) fn counters(self) -> Counters {
+        let number = |name: &str| self.number(name).unwrap_or_default();
+        let count = |name: &str| number(name) as i64;
+        let micros = |name: &str| (number(&format!("{name}_sum")) * 1e6) as i64;
+        Counters {
+            keys: count("etcd_debugging_mvcc_keys_total"),
+            watchers: count("etcd_debugging_mvcc_watcher_total"),
+            applied: count("etcd_server_proposals_applied_total"),
+            reads: count("etcd_mvcc_range_total"),
+            watch_events: count("etcd_debugging_mvcc_events_total"),
+            wal_syncs: count(&format!("{WAL_SYNC}_count")),
+            wal_sync_us: micros(WAL_SYNC),
+            database_commits: count(&format!("{COMMIT}_count")),
+            database_commit_us: micros(COMMIT),
+            leader_changes: count("etcd_server_leader_changes_seen_total"),
+        }
+    }
 }
 
 /// Whether these are the metrics of a member that runs with `--replica`.
-pub fn has_replica_flag(page: &Page) -> bool {
+pub fn has_replica_flag(page: Page<'_>) -> bool {
     page.number(REPLICA_FLAG) > Some(0.0)
 }
 
 /// Derives a member's status from its metrics, which need no login. It has no term, and names the
 /// leader only if that is the member itself.
-pub fn status(page: &Page) -> Option<StatusResponse> {
-    let member_id = member_id(page)?;
+pub(crate) fn status(page: Page<'_>) -> Option<StatusResponse> {
+    let member_id = u64::from_str_radix(page.label("etcd_server_id", "server_id")?, 16).ok()?;
     let integer = |name| page.number(name).unwrap_or_default() as i64;
     let revision = integer("etcd_debugging_mvcc_current_revision");
     let has_leader = integer("etcd_server_has_leader") > 0;
@@ -201,8 +237,8 @@ pub fn status(page: &Page) -> Option<StatusResponse> {
 }
 
 /// The mean duration of the log syncs since `earlier`, or since the start if there were none.
-pub fn disk_latency(page: &Page, earlier: &Page) -> Option<Latency> {
-    let totals = |page: &Page| {
+pub fn disk_latency(page: Page<'_>, earlier: Page<'_>) -> Option<Latency> {
+    let totals = |page: Page<'_>| {
         page.number(&format!("{WAL_SYNC}_sum")).zip(page.number(&format!("{WAL_SYNC}_count")))
     };
     let ((sum, count), (earlier_sum, earlier_count)) =
@@ -214,21 +250,15 @@ pub fn disk_latency(page: &Page, earlier: &Page) -> Option<Latency> {
 }
 
 /// The directories that have less free space than the member needs, with the free bytes.
-pub fn low_space(page: &Page) -> Vec<(String, u64)> {
+pub fn low_space(page: Page<'_>) -> Vec<(String, u64)> {
     let needed = page.series("quorate_disk_needed_bytes", "directory");
     let mut free = page.series("quorate_disk_free_bytes", "directory");
     free.retain(|(name, free)| needed.iter().any(|(of, needed)| of == name && free < needed));
     free.into_iter().map(|(name, free)| (name.to_owned(), free as u64)).collect()
 }
 
-/// The hexadecimal IDs of the members whose data this member has found to differ.
-pub fn diverged(page: &Page) -> Vec<String> {
-    let series = page.series("quorate_data_diverged", "server_id").into_iter();
-    series.filter(|(_, value)| *value > 0.0).map(|(id, _)| id.to_owned()).collect()
-}
-
 /// The round-trip times to other members: the latest ones if there are any, or else the means.
-pub(crate) fn round_trips(page: &Page) -> Vec<(u64, Latency)> {
+pub(crate) fn round_trips(page: Page<'_>) -> Vec<(u64, Latency)> {
     let entry = |id: &str, seconds, is_recent| {
         u64::from_str_radix(id, 16).ok().zip(Latency::new(seconds, is_recent))
     };
@@ -262,13 +292,14 @@ mod tests {
 
     #[test]
     fn disk_latency_is_recent_only_if_there_were_syncs() {
-        let page = |sum, count| Page(format!("{WAL_SYNC}_sum {sum}\n{WAL_SYNC}_count {count}\n"));
+        let page = |sum, count| format!("{WAL_SYNC}_sum {sum}\n{WAL_SYNC}_count {count}\n");
+        let disk_latency = |page: &str, earlier: &str| disk_latency(Page(page), Page(earlier));
         assert_eq!(disk_latency(&page("2", 1002), &page("1", 1000)), Some(millis(500, true)));
         assert_eq!(disk_latency(&page("1", 1000), &page("1", 1000)), Some(millis(1, false)));
         assert_eq!(disk_latency(&page("0", 0), &page("0", 0)), None);
         assert_eq!(disk_latency(&page("+Inf", 1), &page("0", 0)), None);
-        let missing = Page("HTTP/1.0 404 Not Found\r\n\r\n".to_owned());
-        assert_eq!(disk_latency(&missing, &missing), None);
+        let missing = "HTTP/1.0 404 Not Found\r\n\r\n";
+        assert_eq!(disk_latency(missing, missing), None);
     }
 
     #[test]
@@ -277,8 +308,8 @@ mod tests {
             "{ROUND_TRIPS}_sum{{To=\"a\"}} 0.5\n{ROUND_TRIPS}_count{{To=\"a\"}} 2\n\
              {ROUND_TRIPS}_sum{{To=\"b\"}} 0\n{ROUND_TRIPS}_count{{To=\"b\"}} 2\n"
         );
-        assert_eq!(round_trips(&Page(etcd.clone())), [(10, millis(250, false))]);
-        let quorate = Page(format!("{etcd}{LATEST_ROUND_TRIP}{{To=\"a\"}} 2e-03\n"));
-        assert_eq!(round_trips(&quorate), [(10, millis(2, true))]);
+        assert_eq!(round_trips(Page(&etcd)), [(10, millis(250, false))]);
+        let quorate = format!("{etcd}{LATEST_ROUND_TRIP}{{To=\"a\"}} 2e-03\n");
+        assert_eq!(round_trips(Page(&quorate)), [(10, millis(2, true))]);
     }
 }

@@ -1,14 +1,13 @@
 //! The measurements from which a diagnosis is made.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::ops::{Deref, DerefMut};
+use std::sync::LazyLock;
 
 use base::{Comparison, HashKv, Revision};
 use proto::Rejected;
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{
-    ClockOffset, HistoryReport, NewConnection, NextStart, Readings, Setting, Trouble,
-};
+use proto::quorate::v1::{MemberState, NewConnection, Readings};
 
 use crate::metrics::{self, Page, STARTED};
 use crate::text::safe;
@@ -20,52 +19,25 @@ pub(crate) const NO_METRICS: &str = "/metrics cannot be read; give \"quorate ctl
 
 const ONLY_DOCTOR: &str = "only \"quorate ctl doctor\" measures this";
 
-/// Everything that is known about one member.
+/// The state of one member, and the caller's own tests of that member.
 #[derive(Debug, Default)]
 pub struct Observed {
-    /// The entry of the member list.
-    pub member: pb::Member,
-    /// `None` if the member did not answer.
-    pub status: Option<pb::StatusResponse>,
-    /// The endpoint at which the member answered.
+    /// What the member reports. Its error also says why the member did not confirm a quorum.
+    pub state: MemberState,
+    /// The endpoint at which the member answered. Its metrics may have come from another one.
     pub endpoint: Option<String>,
-    /// The endpoint that has served `/metrics`. It may not serve gRPC.
-    pub metrics_endpoint: Option<String>,
-    /// Whether the member answered, if only with a refusal.
-    pub is_reachable: bool,
     /// Whether the member's client port accepts connections, but answers nothing on them.
     pub is_silent: bool,
-    /// False if the member runs etcd, or if its product is unknown.
-    pub is_quorate: bool,
-    /// The release of Quorate, or empty if the member has not reported one.
-    pub quorate_version: String,
-    /// `None` unless the member has checked the files with which it would start again.
-    pub next_start: Option<NextStart>,
     /// Whether the certificate of the client port may authenticate a client, if one was seen.
     pub has_client_purpose: Option<bool>,
     /// Whether the member was asked to apply a new log entry, and the caller was allowed to ask.
     pub is_tested: bool,
     /// The current member list, which the member has served after applying that entry.
     pub confirmed: Option<Vec<pb::Member>>,
-    /// Why the member did not answer, or did not confirm a quorum.
-    pub error: Option<String>,
-    /// Empty if the metrics are unknown.
-    pub metrics: Page,
     /// The metrics of the same process at least a second earlier, or empty.
-    pub earlier: Page,
-    /// The offset from the observer's clock.
-    pub clock: Option<ClockOffset>,
+    pub earlier: String,
     /// The certificates that the member has presented.
     pub certificates: Vec<Certificate>,
-    /// The hexadecimal IDs of the members whose data this member has found to differ.
-    pub diverged: Vec<String>,
-    /// What the member's witnesses know of other histories.
-    pub reports: Vec<HistoryReport>,
-    /// The record of recent trouble, from the readings of the member's own overview. Without one,
-    /// the diagnosis uses the histograms and counters in `metrics`.
-    pub trouble: Option<Trouble>,
-    /// The settings that the member shows.
-    pub settings: Vec<Setting>,
     /// `None` unless the member has applied a further entry after all members were read.
     pub recheck: Option<Recheck>,
     /// `None` if the caller does not compare contents.
@@ -80,7 +52,7 @@ pub struct Observed {
 #[derive(Debug, Default)]
 pub struct Recheck {
     /// Empty if the metrics are unknown.
-    pub metrics: Page,
+    pub metrics: String,
     /// The member list.
     pub members: Vec<pb::Member>,
 }
@@ -163,32 +135,74 @@ pub struct Inspection {
     pub certificates: Vec<Certificate>,
 }
 
+impl Deref for Observed {
+    type Target = MemberState;
+
+    fn deref(&self) -> &MemberState {
+        &self.state
+    }
+}
+
+impl DerefMut for Observed {
+    fn deref_mut(&mut self) -> &mut MemberState {
+        &mut self.state
+    }
+}
+
 impl Observed {
-    /// Takes over the latest readings, and the metrics of earlier ones.
-    pub fn add_readings(&mut self, readings: Readings, earlier: Page) {
-        self.metrics = Page(readings.metrics);
-        // A restart resets the counters.
-        let starts = earlier.number(STARTED).zip(self.metrics.number(STARTED));
-        if starts.is_none_or(|(before, now)| (now - before).abs() <= 1.0) {
-            self.earlier = earlier;
-        }
-        self.is_quorate |= metrics::is_quorate(&self.metrics);
-        self.diverged = metrics::diverged(&self.metrics);
-        self.clock = readings.clock;
-        self.reports = readings.reports;
-        self.next_start = readings.next_start.or(self.next_start.take());
-        self.trouble = readings.trouble.or(self.trouble.take());
-        if !readings.settings.is_empty() {
-            self.settings = readings.settings;
-        }
-        self.metrics_endpoint = Some(readings.endpoint).filter(|it| !it.is_empty());
-        self.add_certificate("the client port", readings.certificate_expires_at);
+    /// A member of which only its entry in the member list is known.
+    pub fn of(member: pb::Member) -> Self {
+        let state = MemberState { member: Some(member), ..MemberState::default() };
+        Self { state, ..Self::default() }
     }
 
-    /// Drops the logged lines, which may name keys, users and clients. The diagnosis then gives
-    /// `reason` for what it could not see.
-    pub fn withhold_trouble(&mut self, reason: &str) {
-        self.trouble = self.trouble.as_ref().map(|it| withheld_trouble(it, reason));
+    /// The entry of the member list.
+    pub fn member(&self) -> &pb::Member {
+        static UNKNOWN: LazyLock<pb::Member> = LazyLock::new(pb::Member::default);
+        self.member.as_ref().unwrap_or(&UNKNOWN)
+    }
+
+    /// The ID in the member list.
+    pub fn id(&self) -> u64 {
+        self.member().id
+    }
+
+    /// Whether the member has no vote.
+    pub fn is_learner(&self) -> bool {
+        self.member().is_learner
+    }
+
+    /// False if the member runs etcd, or if its product is unknown.
+    pub fn is_quorate(&self) -> bool {
+        !self.quorate_version.is_empty()
+    }
+
+    /// Why the member did not answer, or did not confirm a quorum.
+    pub fn error(&self) -> Option<&str> {
+        Some(&*self.error).filter(|it| !it.is_empty())
+    }
+
+    /// The member's readings, which are empty if they are unknown.
+    pub fn readings(&self) -> &Readings {
+        static UNKNOWN: LazyLock<Readings> = LazyLock::new(Readings::default);
+        self.readings.as_ref().unwrap_or(&UNKNOWN)
+    }
+
+    /// The endpoint that has served `/metrics`. It may not serve gRPC.
+    pub fn metrics_endpoint(&self) -> Option<&str> {
+        Some(&*self.readings().endpoint).filter(|it| !it.is_empty())
+    }
+
+    /// The latest metrics, which are empty if they are unknown.
+    pub fn metrics(&self) -> Page<'_> {
+        Page(&self.readings().metrics)
+    }
+
+    /// The earlier metrics, which are empty if they are unknown, or if a restart has reset them.
+    pub fn earlier(&self) -> Page<'_> {
+        let starts = Page(&self.earlier).number(STARTED).zip(self.metrics().number(STARTED));
+        let has_restarted = starts.is_some_and(|(before, now)| (now - before).abs() > 1.0);
+        Page(if has_restarted { "" } else { &self.earlier })
     }
 
     /// Records a presented certificate once, unless its expiry is 0, which means unknown.
@@ -205,17 +219,17 @@ impl Observed {
     }
 
     /// The latest metrics.
-    pub(crate) fn page(&self) -> Result<&Page, NotChecked> {
+    pub(crate) fn page(&self) -> Result<Page<'_>, NotChecked> {
         self.answer()?;
-        if self.has_metrics() { Ok(&self.metrics) } else { Err(NO_METRICS.into()) }
+        if self.has_metrics() { Ok(self.metrics()) } else { Err(NO_METRICS.into()) }
     }
 
     /// The earlier and the latest metrics.
-    pub(crate) fn readings(&self) -> Result<(&Page, &Page), NotChecked> {
+    pub(crate) fn pages(&self) -> Result<(Page<'_>, Page<'_>), NotChecked> {
         let latest = self.page()?;
-        match self.earlier.0.is_empty() {
+        match self.earlier().0.is_empty() {
             true => Err("the metrics have been read only once".into()),
-            false => Ok((&self.earlier, latest)),
+            false => Ok((self.earlier(), latest)),
         }
     }
 
@@ -226,17 +240,11 @@ impl Observed {
 
     pub(crate) fn setting(&self, name: &str) -> Result<&str, NotChecked> {
         self.answer()?;
-        let found = self.settings.iter().find(|it| it.name == name);
-        found.map(|it| it.value.as_str()).ok_or_else(|| match self.is_quorate {
+        let found = self.readings().settings.iter().find(|it| it.name == name);
+        found.map(|it| it.value.as_str()).ok_or_else(|| match self.is_quorate() {
             true => "it has not reported its settings".into(),
             false => "etcd shows only the flags on its command line, and only to clients".into(),
         })
-    }
-
-    /// Whether the member runs a Quorate before 1.1. Only root learns its release, so this goes by
-    /// a metric that every later release has.
-    pub(crate) fn is_quorate_1_0(&self) -> bool {
-        self.is_quorate && self.metrics.number("quorate_restore_flag_set").is_none()
     }
 
     pub(crate) fn contents(&self) -> Result<Contents, NotChecked> {
@@ -251,7 +259,7 @@ impl Observed {
     /// The peer URLs in the member's settings, if the member list has others.
     pub fn unregistered_peer_urls(&self) -> Option<String> {
         let configured = record::sorted(self.setting(settings::PEER_URLS).ok()?.split(','));
-        let registered = record::sorted(self.member.peer_ur_ls.iter().map(String::as_str));
+        let registered = record::sorted(self.member().peer_ur_ls.iter().map(String::as_str));
         (!configured.is_empty() && configured != registered).then_some(configured)
     }
 
@@ -265,37 +273,37 @@ impl Observed {
         match self.status {
             Some(_) => None,
             None if self.is_silent => Some(Silence::Waiting),
-            None => Silence::of_error(self.error.as_ref()?),
+            None => Silence::of_error(self.error()?),
         }
     }
 
     /// The printable name, or the ID of a member without a name.
     pub fn name(&self) -> String {
-        match self.member.name.as_str() {
-            "" => format!("{:x}", self.member.id),
+        match self.member().name.as_str() {
+            "" => format!("{:x}", self.id()),
             name => safe(name),
         }
     }
 
     /// Whether the member is a voter that has applied a new entry and served a linearizable read.
     pub fn is_healthy_voter(&self) -> bool {
-        self.confirmed.is_some() && !self.member.is_learner
+        self.confirmed.is_some() && !self.is_learner()
     }
 
     /// Whether the member is a learner that serves clients. Only the member itself knows that, so
     /// this is false without its metrics.
     pub fn is_replica(&self) -> bool {
-        self.member.is_learner && metrics::has_replica_flag(&self.metrics)
+        self.is_learner() && metrics::has_replica_flag(self.metrics())
     }
 
     /// Whether the member is a voter or a replica.
     pub fn serves_clients(&self) -> bool {
-        !self.member.is_learner || self.is_replica()
+        !self.is_learner() || self.is_replica()
     }
 
     /// Whether the member takes itself for the leader.
     pub fn is_leader(&self) -> bool {
-        self.status.as_ref().is_some_and(|it| it.leader != 0 && it.leader == self.member.id)
+        self.status.as_ref().is_some_and(|it| it.leader != 0 && it.leader == self.id())
     }
 
     /// Whether the member knows a leader.
@@ -309,20 +317,20 @@ impl Observed {
 
     /// The member's `--leader-priority`. An etcd member has the default.
     pub fn priority(&self) -> Option<&str> {
-        let given = self.metrics.label("quorate_leader_priority", "priority");
+        let given = self.metrics().label("quorate_leader_priority", "priority");
         self.has_metrics().then(|| given.unwrap_or("0"))
     }
 
     /// The bytes that count against the quota: for etcd the file, for Quorate the part in use.
     pub(crate) fn quota_used(&self) -> i64 {
         let Some(status) = &self.status else { return 0 };
-        if self.is_quorate { status.db_size_in_use } else { status.db_size }
+        if self.is_quorate() { status.db_size_in_use } else { status.db_size }
     }
 
     /// `None` if the quota is disabled or unknown. The status of etcd before 3.6 lacks it.
     pub(crate) fn quota(&self) -> Option<i64> {
         let quota = match self.status.as_ref()?.db_size_quota {
-            0 => self.metrics.number("etcd_server_quota_backend_bytes")? as i64,
+            0 => self.metrics().number("etcd_server_quota_backend_bytes")? as i64,
             quota => quota,
         };
         (quota > 0).then_some(quota)
@@ -338,40 +346,26 @@ impl Observed {
 
     /// The revision of the last compaction, or 0 if there was none.
     pub fn compact_revision(&self) -> Option<i64> {
-        Some((self.metrics.number("etcd_debugging_mvcc_compact_revision")? as i64).max(0))
+        Some((self.metrics().number("etcd_debugging_mvcc_compact_revision")? as i64).max(0))
     }
 
     pub(crate) fn uses_tls(&self) -> bool {
-        let mut urls = self.member.client_ur_ls.iter().chain(&self.member.peer_ur_ls);
+        let mut urls = self.member().client_ur_ls.iter().chain(&self.member().peer_ur_ls);
         urls.any(|url| url.starts_with("https:"))
     }
 
     pub(crate) fn has_metrics(&self) -> bool {
-        !self.metrics.0.is_empty()
+        !self.metrics().0.is_empty()
     }
 
     /// By how much the sum of a metric's series has grown between the two readings.
     pub(crate) fn increase(&self, name: &str) -> Result<f64, NotChecked> {
-        let sum = |page| metrics::samples(page, name).iter().map(|it| it.value).sum::<f64>();
-        self.readings().map(|(earlier, latest)| sum(latest) - sum(earlier))
+        let sum = |page: Page<'_>| page.samples(name).iter().map(|it| it.value).sum::<f64>();
+        self.pages().map(|(earlier, latest)| sum(latest) - sum(earlier))
     }
 
     /// The lower of a gauge's two readings, which ignores a brief peak.
     pub(crate) fn sustained(&self, name: &str) -> Result<f64, NotChecked> {
-        Ok(self.number(name)?.min(self.readings()?.0.number(name).unwrap_or(0.0)))
+        Ok(self.number(name)?.min(self.pages()?.0.number(name).unwrap_or(0.0)))
     }
-}
-
-/// A record of trouble that has only `reason` in place of its contents.
-pub fn withheld_trouble(trouble: &Trouble, reason: &str) -> Trouble {
-    let (withheld, start_age_ms) = (reason.to_owned(), trouble.start_age_ms);
-    Trouble { withheld, start_age_ms, ..Trouble::default() }
-}
-
-/// Bounds a server's clock by the `Date` header of its response. `sent` and `received` are the
-/// observer's times since the Unix epoch. The header is rounded down to a second.
-pub fn clock_offset(date: Option<&str>, sent: Duration, received: Duration) -> Option<ClockOffset> {
-    let date = httpdate::parse_http_date(date?).ok()?.duration_since(UNIX_EPOCH).ok()?;
-    let since = |time: Duration| date.as_millis() as i64 - time.as_millis() as i64;
-    Some(ClockOffset { min_ms: since(received), max_ms: since(sent) + 1000 })
 }

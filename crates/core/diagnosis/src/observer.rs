@@ -6,7 +6,6 @@ use std::time::Duration;
 use proto::etcdserverpb::{AlarmMember, AlarmType};
 use proto::quorate::v1::{MemberState, OverviewResponse};
 
-use crate::metrics::Page;
 use crate::{Inspection, Observed, Summary, diagnose};
 
 /// The least age of the readings with which the latest ones are compared. A healthy member applies
@@ -20,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct Observer {
     /// The time and the members' metrics, oldest first.
-    rounds: VecDeque<(Duration, BTreeMap<u64, Page>)>,
+    rounds: VecDeque<(Duration, BTreeMap<u64, String>)>,
 }
 
 impl Observer {
@@ -34,11 +33,11 @@ impl Observer {
         let members = overview.members.iter().map(|it| observed(it, asked, earlier)).collect();
         let summary = Summary::of(members, Inspection::default(), now);
         if self.rounds.back().is_none_or(|(time, _)| *time + INTERVAL <= now) {
-            let pages = summary.members.iter().map(|it| (it.member.id, it.metrics.clone()));
+            let pages = summary.members.iter().map(|it| (it.id(), it.metrics().0.to_owned()));
             self.rounds.push_back((now, pages.collect()));
         }
         for state in &mut overview.members {
-            let is_same = |it: &&Observed| Some(&it.member) == state.member.as_ref();
+            let is_same = |it: &&Observed| it.member == state.member;
             let Some(member) = summary.members.iter().find(is_same) else { continue };
             state.condition = summary.condition(member).name().into();
             state.role = summary.role(member).into();
@@ -58,22 +57,13 @@ impl Observer {
 }
 
 /// `asked` is the ID of the member that has made the overview.
-fn observed(state: &MemberState, asked: u64, earlier: Option<&BTreeMap<u64, Page>>) -> Observed {
-    let mut observed = Observed {
-        member: state.member.clone().unwrap_or_default(),
-        status: state.status.clone(),
-        is_reachable: state.is_reachable,
-        is_quorate: !state.quorate_version.is_empty(),
-        quorate_version: state.quorate_version.clone(),
-        error: Some(state.error.clone()).filter(|it| !it.is_empty()),
-        diverged: state.diverged.clone(),
+fn observed(state: &MemberState, asked: u64, earlier: Option<&BTreeMap<u64, String>>) -> Observed {
+    let id = state.member.as_ref().map_or(0, |it| it.id);
+    Observed {
+        state: state.clone(),
+        endpoint: state.readings.as_ref().map(|it| it.endpoint.clone()).filter(|it| !it.is_empty()),
+        earlier: earlier.and_then(|pages| pages.get(&id)).cloned().unwrap_or_default(),
         new_connections: state.new_connection.iter().map(|it| (asked, it.clone())).collect(),
         ..Observed::default()
-    };
-    if let Some(readings) = &state.readings {
-        let earlier = earlier.and_then(|pages| pages.get(&observed.member.id));
-        observed.add_readings(readings.clone(), earlier.cloned().unwrap_or_default());
-        observed.endpoint.clone_from(&observed.metrics_endpoint);
     }
-    observed
 }

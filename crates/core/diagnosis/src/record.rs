@@ -10,10 +10,10 @@ use proto::quorate::v1::Trouble;
 use serde_json::{Value, json};
 
 use crate::check::{NotChecked, group};
-use crate::metrics::{Page, samples};
+use crate::metrics::Page;
 use crate::settings::{self, CLIENT_URLS, PEER_URLS};
 use crate::text::{names, safe};
-use crate::{Observed, Silence, Summary};
+use crate::{Observed, Silence, Summary, state};
 
 const APPLIED: &str = "etcd_server_proposals_applied_total";
 const COMMITTED: &str = "etcd_server_proposals_committed_total";
@@ -36,18 +36,19 @@ pub(crate) fn compare(
     (groups.len() > 1).then(|| Vec::from_iter(groups.iter().map(describe)).join("; "))
 }
 
-/// A reading of `a` and one of `b`, such that `a` had applied at least the entries of `b`.
-fn ordered_readings<'a>(
+/// A reading of `a` and one of `b`, such that `a` had applied at least the entries of `b`. Without
+/// them, [`missed_changes`] finds nothing.
+pub(crate) fn ordered_readings<'a>(
     a: &'a Observed,
     b: &'a Observed,
-) -> Result<(&'a Page, &'a Page), NotChecked> {
-    if let Some(recheck) = a.recheck.as_ref().filter(|it| !it.metrics.0.is_empty()) {
-        return Ok((&recheck.metrics, &b.metrics));
+) -> Result<(Page<'a>, Page<'a>), NotChecked> {
+    if let Some(recheck) = a.recheck.as_ref().filter(|it| !it.metrics.is_empty()) {
+        return Ok((Page(&recheck.metrics), b.metrics()));
     }
     // A page is not read atomically, so the positions come from the readings around these two.
-    match a.readings()?.0.number(APPLIED).zip(b.metrics.number(COMMITTED)) {
+    match a.pages()?.0.number(APPLIED).zip(b.metrics().number(COMMITTED)) {
         Some((applied, committed)) if applied >= committed && committed > 0.0 => {
-            Ok((&a.metrics, &b.earlier))
+            Ok((a.metrics(), b.earlier()))
         }
         _ => Err("it was not read at the same log position as the other members".into()),
     }
@@ -63,25 +64,7 @@ pub(crate) fn missed_changes(a: &Observed, b: &Observed) -> Vec<String> {
             format!("{a} has applied the log of {b}, but its {what} is {own} instead of {other}.")
         })
     };
-    let is_current = |it: &(&str, &str)| it.0 != AUTH_REVISION || current_auth_revision(a).is_ok();
-    REVISIONS.into_iter().filter(is_current).filter_map(describe).collect()
-}
-
-/// Fails if the member's metric of the auth revision may lag behind its log.
-fn current_auth_revision(member: &Observed) -> Result<(), NotChecked> {
-    match member.is_quorate_1_0() {
-        true => Err("Quorate 1.0 reports its revision of users with a delay; try again".into()),
-        false => Ok(()),
-    }
-}
-
-/// Fails unless [`missed_changes`] would find every revision in which `a` is behind `b`.
-pub(crate) fn require_revisions(a: &Observed, b: &Observed) -> Result<(), NotChecked> {
-    let (later, earlier) = ordered_readings(a, b)?;
-    match later.number(AUTH_REVISION) < earlier.number(AUTH_REVISION) {
-        true => current_auth_revision(a),
-        false => Ok(()),
-    }
+    REVISIONS.into_iter().filter_map(describe).collect()
 }
 
 /// Whether the data of two members is known to differ.
@@ -132,7 +115,7 @@ pub(crate) fn shared_settings(member: &Observed) -> BTreeMap<&'static str, (Stri
         let effect = "The lowest quota of a voter stops all writes, and that of a replica its own.";
         all.insert("quota-backend-bytes", (quota.to_string(), effect));
     }
-    let gates = samples(&member.metrics, "etcd_server_feature_enabled");
+    let gates = member.metrics().samples("etcd_server_feature_enabled");
     if let Some(gate) = gates.iter().find(|it| it.label("name") == "LeaseCheckpoint") {
         let effect = "The remaining time of a lease depends on who leads.";
         all.insert("feature-gates LeaseCheckpoint", ((gate.value > 0.0).to_string(), effect));
@@ -143,15 +126,15 @@ pub(crate) fn shared_settings(member: &Observed) -> BTreeMap<&'static str, (Stri
 /// The product, and the version of etcd that the member reports.
 pub(crate) fn release(member: &Observed) -> Option<String> {
     let product = match member.quorate_version.as_str() {
-        _ if !member.is_quorate => "etcd".to_owned(),
-        "" | "unknown" => "Quorate, as etcd".to_owned(),
+        _ if !member.is_quorate() => "etcd".to_owned(),
+        state::UNKNOWN_RELEASE => "Quorate, as etcd".to_owned(),
         own => format!("Quorate {own}, as etcd"),
     };
     Some(format!("{product} {}", member.status.as_ref()?.version))
 }
 
 pub(crate) fn key_count(member: &Observed) -> Option<i64> {
-    let gauge = || Some(member.metrics.number("etcd_debugging_mvcc_keys_total")? as i64);
+    let gauge = || Some(member.metrics().number("etcd_debugging_mvcc_keys_total")? as i64);
     member.contents().ok().and_then(|it| it.keys).or_else(gauge)
 }
 
@@ -165,9 +148,9 @@ pub(crate) fn holdings(member: &Observed) -> String {
 pub(crate) fn harmless_differences(cluster: &Summary) -> Vec<String> {
     let priority = compare(cluster, |it| it.priority().map(str::to_owned));
     let role =
-        |it: &Observed| Some(if it.member.is_learner { cluster.role(it) } else { "voter" }.into());
+        |it: &Observed| Some(if it.is_learner() { cluster.role(it) } else { "voter" }.into());
     let reported =
-        |it: &Observed| release(it).filter(|_| !it.is_quorate || !it.quorate_version.is_empty());
+        |it: &Observed| release(it).filter(|_| it.quorate_version != state::UNKNOWN_RELEASE);
     let all = [
         ("Release", compare(cluster, reported)),
         ("Role", compare(cluster, role)),
@@ -208,20 +191,20 @@ pub fn json(cluster: &Summary) -> Value {
         let urls = |name| it.setting(name).ok().map(|urls| Vec::from_iter(urls.split(',')));
         json!({
             "endpoint": it.endpoint,
-            "name": it.member.name,
-            "id": hex(it.member.id),
+            "name": it.member().name,
+            "id": hex(it.id()),
             "clusterId": it.cluster_id().and_then(hex),
             "memberList": it.confirmed.as_deref().map(describe_list),
-            "peerUrls": { "registered": it.member.peer_ur_ls, "configured": urls(PEER_URLS) },
-            "clientUrls": { "registered": it.member.client_ur_ls, "configured": urls(CLIENT_URLS) },
+            "peerUrls": { "registered": it.member().peer_ur_ls, "configured": urls(PEER_URLS) },
+            "clientUrls": { "registered": it.member().client_ur_ls, "configured": urls(CLIENT_URLS) },
             "release": release(it),
             "revision": it.status.as_ref().map(|_| it.revision()),
             "compactRevision": it.compact_revision(),
-            "authRevision": it.metrics.number(AUTH_REVISION).map(|it| it as u64),
+            "authRevision": it.metrics().number(AUTH_REVISION).map(|it| it as u64),
             "keys": key_count(it),
             "settings": Value::from_iter(settings),
             "silence": it.silence().map(Silence::name),
-            "trouble": it.trouble.as_ref().filter(|it| it.withheld.is_empty()).map(trouble),
+            "trouble": state::trouble(it).map(trouble),
         })
     };
     cluster.members.iter().chain(&cluster.inspection.strangers).map(record).collect()

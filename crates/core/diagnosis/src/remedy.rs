@@ -60,7 +60,7 @@ impl<'a> Majority<'a> {
         is_trusted: impl Fn(&Observed) -> bool,
     ) -> Option<Self> {
         let mut voters = cluster.healthy();
-        voters.retain(|it| it.member.id != spare.member.id && is_trusted(it));
+        voters.retain(|it| it.id() != spare.id() && is_trusted(it));
         let has_as_much =
             |it: &&Observed| it.revision() >= spare.revision() && key_count(it) >= key_count(spare);
         (voters.len() >= cluster.quorum() && voters.iter().any(has_as_much))
@@ -118,7 +118,7 @@ impl Remedy {
         let can_save = |it: &&Observed| has_access && it.status.is_some() && it.serves_clients();
         let sources = Vec::from_iter(all().filter(can_save));
         let commands = (1..).zip(&sources).map(|(number, it)| {
-            let file = format!("saved-{number}-{:x}-r{}.db", it.member.id, it.revision());
+            let file = format!("saved-{number}-{:x}-r{}.db", it.id(), it.revision());
             Action::Save(file).on(cluster, it)
         });
         let saves = Vec::from_iter(commands);
@@ -137,7 +137,7 @@ impl Remedy {
     /// Removes a member if it was added and has never run, so that it has no data to save. A
     /// founding member has a name from the start, and may have been restored.
     pub(crate) fn cancel_addition(self, cluster: &Summary, majority: &Majority<'_>) -> Self {
-        let member = &majority.spare.member;
+        let member = majority.spare.member();
         if !member.name.is_empty() || !member.client_ur_ls.is_empty() {
             return self;
         }
@@ -196,7 +196,7 @@ impl Saved<'_> {
     pub(crate) fn replace(mut self, majority: &Majority<'_>, disarms: bool) -> Remedy {
         let (cluster, Majority { spare, voters }) = (self.cluster, majority);
         let mut actions =
-            vec![Action::Remove(&spare.member, DiscardPermit(())), Action::Add(&spare.member)];
+            vec![Action::Remove(spare.member(), DiscardPermit(())), Action::Add(spare.member())];
         actions.extend(disarms.then_some(Action::Disarm));
         let commands = actions.into_iter().map(|it| it.on(cluster, voters[0]));
         let (name, others) = (spare.name(), names(voters));
@@ -218,7 +218,7 @@ impl Saved<'_> {
         let Self { remedy, cluster, saves } = self;
         let text = format!(
             "{choice} Keep every data directory, and follow \"Restore\" in docs/tasks/recovery.md. \
-             It uses --restore-from, and links to the steps for etcd and Quorate 1.0."
+             It uses --restore-from, and links to the steps for etcd."
         );
         Self { remedy: remedy.everywhere(cluster, &text, []), cluster, saves }
     }
@@ -227,6 +227,6 @@ impl Saved<'_> {
 /// The transfer of leadership, if `from` has it.
 pub(crate) fn move_leader(cluster: &Summary, from: &Observed, to: &[&Observed]) -> Option<Command> {
     let to = to.iter().find(|it| it.priority() != Some("never"))?;
-    let command = Action::MoveLeader(&to.member).on(cluster, from);
-    (cluster.leader == Some(from.member.id) && from.status.is_some()).then_some(command)
+    let command = Action::MoveLeader(to.member()).on(cluster, from);
+    (cluster.leader == Some(from.id()) && from.status.is_some()).then_some(command)
 }

@@ -31,8 +31,8 @@ const SIGNS: [(Silence, &[&str]); 5] = [
 impl Observed {
     /// Whether the error is that of another member, which has asked at a peer URL.
     pub(crate) fn has_failed_on_peer_port(&self) -> bool {
-        let failed = self.error.as_ref().and_then(|it| it.split_once(": "));
-        failed.is_some_and(|(url, _)| self.member.peer_ur_ls.iter().any(|it| it == url))
+        let failed = self.error.split_once(": ");
+        failed.is_some_and(|(url, _)| self.member().peer_ur_ls.iter().any(|it| it == url))
     }
 }
 
@@ -138,8 +138,7 @@ mod tests {
             {
                 let (client_ur_ls, peer_ur_ls) = (vec![client.into()], vec![peer.into()]);
                 let member = Member { id: 1, client_ur_ls, peer_ur_ls, ..Member::default() };
-                let error = Some(format!("{url}: {cause}"));
-                let members = vec![Observed { member, error, ..Observed::default() }];
+                let members = vec![Observed::of(member).failing(&format!("{url}: {cause}"))];
                 let found = diagnose(&Summary::of(members, Inspection::default(), Duration::ZERO));
                 let finding = found.findings.iter().find(|it| it.kind == "unreachable").unwrap();
                 let step = &finding.remedy[0].text;

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use base::Comparison::Incomparable;
+
 use crate::NotChecked;
 use crate::metrics::{self, Latency};
 use crate::observed::{Inspection, Observed};
@@ -75,25 +77,28 @@ pub struct Summary {
 impl Summary {
     /// Judges the members. `now` is the time since the Unix epoch.
     pub fn of(mut members: Vec<Observed>, inspection: Inspection, now: Duration) -> Self {
-        members.sort_by_key(|it| (it.member.name.clone(), it.member.id));
+        members.sort_by_key(|it| (it.member().name.clone(), it.id()));
+        for member in &mut members {
+            member.add_certificate("the client port", member.readings().certificate_expires_at);
+        }
         let statuses = || members.iter().filter_map(|it| it.status.as_ref());
         // A member that is cut off may still name a former leader, or alarms that were cleared.
         let claim = statuses().filter(|it| it.leader != 0).max_by_key(|it| it.raft_term);
         let (leader, term) = claim.map_or((None, 0), |it| (Some(it.leader), it.raft_term));
         let committed = statuses().map(|status| status.raft_index).max().unwrap_or(0);
-        let earlier = |it: &Observed| it.earlier.number("etcd_server_proposals_committed_total");
+        let earlier = |it: &Observed| it.earlier().number("etcd_server_proposals_committed_total");
         let due = committed.min(members.iter().filter_map(earlier).fold(0.0, f64::max) as u64);
         let mut serving: Vec<_> = members.iter().filter(|it| is_serving(it, term, due)).collect();
-        let has_quorum = serving.iter().any(|it| !it.member.is_learner);
+        let has_quorum = serving.iter().any(|it| !it.is_learner());
         // A learner never campaigns, so it goes on naming a leader that is gone.
         serving.retain(|_| has_quorum);
         let mut summary = Self {
             has_quorum,
             leader: leader.filter(|_| has_quorum),
-            voters: members.iter().filter(|it| !it.member.is_learner).count(),
+            voters: members.iter().filter(|it| !it.is_learner()).count(),
             healthy_voters: 0,
             alarms: alarms(&members),
-            serving: serving.iter().map(|it| it.member.id).collect(),
+            serving: serving.iter().map(|it| it.id()).collect(),
             committed,
             now,
             diverged: Vec::new(),
@@ -101,7 +106,7 @@ impl Summary {
             inspection,
         };
         let diverged = summary.select(&|it| summary.stands_apart(it));
-        summary.diverged = diverged.iter().map(|it| it.member.id).collect();
+        summary.diverged = diverged.iter().map(|it| it.id()).collect();
         summary.healthy_voters = summary.healthy().len();
         summary
     }
@@ -113,7 +118,7 @@ impl Summary {
 
     /// The healthy voters.
     pub(crate) fn healthy(&self) -> Vec<&Observed> {
-        self.select(&|it| !it.member.is_learner && self.condition(it) == Condition::Healthy)
+        self.select(&|it| !it.is_learner() && self.condition(it) == Condition::Healthy)
     }
 
     pub(crate) fn select(&self, is_wanted: &dyn Fn(&Observed) -> bool) -> Vec<&Observed> {
@@ -123,12 +128,12 @@ impl Summary {
     /// The state of a member.
     pub fn condition(&self, member: &Observed) -> Condition {
         match &member.status {
-            None if member.member.client_ur_ls.is_empty() => Condition::Unstarted,
+            None if member.member().client_ur_ls.is_empty() => Condition::Unstarted,
             None if member.is_reachable => Condition::Unknown,
             None => Condition::Unreachable,
             Some(_) if !member.has_leader() => Condition::NoLeader,
             Some(_) if self.is_diverged(member) => Condition::Diverged,
-            Some(_) if self.serving.contains(&member.member.id) => Condition::Healthy,
+            Some(_) if self.serving.contains(&member.id()) => Condition::Healthy,
             Some(_) => Condition::NotServing,
         }
     }
@@ -136,19 +141,32 @@ impl Summary {
     /// Whether a member reports that this one differs, or this one differs from another and no
     /// quorum agrees with it. That does not show whose data is right.
     fn stands_apart(&self, member: &Observed) -> bool {
-        let id = format!("{:x}", member.member.id);
+        let id = format!("{:x}", member.id());
         let differing = self.select(&|it| data_differs(it, member));
         // A member that was not compared differs from neither side.
         let agreeing = self.select(&|it| {
             !data_differs(it, member) && differing.iter().any(|other| data_differs(it, other))
         });
-        let voters = agreeing.iter().filter(|it| !it.member.is_learner).count();
+        let voters = agreeing.iter().filter(|it| !it.is_learner()).count();
         (!differing.is_empty() && voters < self.quorum())
             || self.members.iter().any(|it| it.diverged.contains(&id))
     }
 
-    pub(crate) fn is_diverged(&self, member: &Observed) -> bool {
-        self.diverged.contains(&member.member.id)
+    /// Whether the member's data is known to differ from that of the others.
+    pub fn is_diverged(&self, member: &Observed) -> bool {
+        self.diverged.contains(&member.id())
+    }
+
+    /// Fails unless the member's hash is comparable with those of all that have not diverged.
+    pub fn require_hash(&self, member: &Observed) -> Result<(), NotChecked> {
+        let own = member.contents()?;
+        let others = self.select(&|it| !self.is_diverged(it));
+        if others.iter().flat_map(|it| it.contents()).any(|it| it.compare(own) == Incomparable) {
+            return Err(
+                "the hashes are not comparable after a compaction; try after the next put".into()
+            );
+        }
+        Ok(())
     }
 
     /// A sentence for each sign that the endpoints are not one cluster.
@@ -159,7 +177,7 @@ impl Summary {
         let (one, own_id) = own.unwrap_or(("the examined cluster".to_owned(), 0));
         for stranger in &self.inspection.strangers {
             let (name, at) = (stranger.name(), safe(stranger.endpoint.as_deref().unwrap_or("")));
-            let twin = self.members.iter().find(|it| it.member.id == stranger.member.id);
+            let twin = self.members.iter().find(|it| it.id() == stranger.id());
             signs.push(match (stranger.cluster_id().filter(|id| *id != own_id), twin) {
                 (Some(id), _) => format!("{at} is in cluster {id:x}, but {one} is in {own_id:x}."),
                 (None, Some(twin)) => format!(
@@ -174,7 +192,7 @@ impl Summary {
         for one in &self.members {
             let Ok(list) = record::stable_list(one) else { continue };
             let mut unlisted = self.answering();
-            unlisted.retain(|it| list.iter().all(|listed| listed.id != it.member.id));
+            unlisted.retain(|it| list.iter().all(|listed| listed.id != it.id()));
             let describe =
                 |it: &Observed| format!("{} runs, but {} does not list it.", it.name(), one.name());
             signs.extend(unlisted.into_iter().map(describe));
@@ -217,8 +235,8 @@ impl Summary {
     pub fn role(&self, member: &Observed) -> &'static str {
         match &member.status {
             _ if member.is_replica() => "replica",
-            _ if member.member.is_learner => "learner",
-            _ if self.leader == Some(member.member.id) => "leader",
+            _ if member.is_learner() => "learner",
+            _ if self.leader == Some(member.id()) => "leader",
             Some(_) if member.has_leader() && !member.is_leader() => "follower",
             _ => "voter",
         }
@@ -235,10 +253,9 @@ impl Summary {
     /// The lower median of the member's round trips to the other voters. One slow member therefore
     /// does not raise the value of the others.
     pub fn network(&self, member: &Observed) -> Option<Latency> {
-        let is_voter =
-            |id| self.members.iter().any(|it| it.member.id == id && !it.member.is_learner);
+        let is_voter = |id| self.members.iter().any(|it| it.id() == id && !it.is_learner());
         let to_voters =
-            metrics::round_trips(&member.metrics).into_iter().filter(|(id, _)| is_voter(*id));
+            metrics::round_trips(member.metrics()).into_iter().filter(|(id, _)| is_voter(*id));
         let mut times: Vec<_> = to_voters.map(|(_, latency)| latency).collect();
         times.sort_unstable();
         times.get(times.len().checked_sub(1)? / 2).copied()
@@ -260,7 +277,7 @@ fn is_serving(member: &Observed, term: u64, due: u64) -> bool {
 
 /// For how long a disk operation of a Quorate member has been stuck.
 pub(crate) fn stalled_seconds(member: &Observed) -> Option<f64> {
-    member.metrics.number("quorate_disk_stalled_seconds").filter(|time| *time > STALL_SECONDS)
+    member.metrics().number("quorate_disk_stalled_seconds").filter(|time| *time > STALL_SECONDS)
 }
 
 /// The alarms of the member that has applied most. Metrics are the last resort, because etcd's
@@ -272,7 +289,9 @@ fn alarms(members: &[Observed]) -> BTreeSet<(u64, String)> {
         Some((_, status)) if status.raft_term > 0 => {
             status.errors.iter().filter_map(|text| parse_alarm(text)).collect()
         }
-        Some((member, _)) => metrics::samples(&member.metrics, "etcd_debugging_server_alarms")
+        Some((member, _)) => member
+            .metrics()
+            .samples("etcd_debugging_server_alarms")
             .iter()
             .filter(|it| it.value > 0.0)
             .map(|it| (u64::from_str_radix(it.label("server_id"), 16), it.label("alarm_type")))

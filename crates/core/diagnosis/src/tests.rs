@@ -3,33 +3,46 @@
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{Diagnosis, MemberState, OverviewResponse, Readings};
+use proto::quorate::v1::{Diagnosis, OverviewResponse, Readings};
 
 use crate::{
     Contents, Inspection, Observed, Observer, PeerCertificate, PeerPort, Recheck, Silence, Summary,
-    clock_offset, diagnose,
+    diagnose, state,
 };
-use crate::{metrics, record};
 
 pub(crate) const NOW: Duration = Duration::from_secs(1_000_000);
 
 /// A healthy member of three. `samples` override its metrics in both readings.
 pub(crate) fn member(id: u64, samples: &str) -> Observed {
     let link = |to| format!("etcd_network_active_peers{{Local=\"{id}\",Remote=\"{to}\"}} 1\n");
-    let page = metrics::select(&format!(
+    let metrics = format!(
         "etcd_server_id{{server_id=\"{id}\"}} 1\n{samples}\netcd_server_has_leader 1\n\
          etcd_server_version{{server_version=\"3.7.1\"}} 1\nprocess_start_time_seconds 1000\n\
          etcd_server_quota_backend_bytes 100\netcd_debugging_mvcc_compact_revision 0\n{}",
         [1, 2, 3].map(link).concat()
-    ));
+    );
     let (name, client_ur_ls) = (format!("m{id}"), vec![format!("http://m{id}:2379")]);
-    Observed {
-        member: pb::Member { id, name, client_ur_ls, ..pb::Member::default() },
-        status: metrics::status(&page),
-        is_quorate: metrics::is_quorate(&page),
-        metrics: page.clone(),
-        earlier: page,
-        ..Observed::default()
+    let mut it = Observed::of(pb::Member { id, name, client_ur_ls, ..pb::Member::default() });
+    state::merge(&mut it, state::of(Readings { metrics, ..Readings::default() }));
+    Observed { earlier: it.metrics().0.to_owned(), ..it }
+}
+
+impl Observed {
+    pub(crate) fn listed(mut self, change: impl FnOnce(&mut pb::Member)) -> Self {
+        change(self.member.get_or_insert_default());
+        self
+    }
+
+    pub(crate) fn reading(mut self, change: impl FnOnce(&mut Readings)) -> Self {
+        change(self.readings.get_or_insert_default());
+        self
+    }
+
+    /// The same member, of which only an error is known.
+    pub(crate) fn failing(self, error: &str) -> Self {
+        let mut it = Self::of(self.member().clone());
+        it.error = error.to_owned();
+        it
     }
 }
 
@@ -121,7 +134,7 @@ fn hashed(hashes: [u32; 3], samples: &str) -> Diagnosis {
 }
 
 fn silent(error: &str) -> Observed {
-    Observed { member: member(3, "").member, error: Some(error.into()), ..Observed::default() }
+    member(3, "").failing(error)
 }
 
 #[test]
@@ -173,7 +186,7 @@ fn a_lower_revision_is_lag_unless_the_member_has_applied_the_log() {
             diagnose(&Summary::of(members, Inspection::default(), NOW)).title == "Data differs"
         };
         let rechecked = |value| {
-            let recheck = Recheck { metrics: at(3, 10, value).metrics, members: Vec::new() };
+            let recheck = Recheck { metrics: at(3, 10, value).earlier, members: Vec::new() };
             Observed { recheck: Some(recheck), ..at(3, 8, 4) }
         };
         assert!(!differs(at(3, 8, 4)) && !differs(at(3, 10, 6)) && !differs(rechecked(6)));
@@ -182,21 +195,9 @@ fn a_lower_revision_is_lag_unless_the_member_has_applied_the_log() {
 }
 
 #[test]
-fn a_lower_auth_revision_on_quorate_1_0_is_not_checked() {
-    let at = |id, value| {
-        let it = member(id, &format!("etcd_debugging_auth_revision {value}"));
-        let recheck = Some(Recheck { metrics: it.metrics.clone(), members: Vec::new() });
-        Observed { recheck, is_quorate: true, ..it }
-    };
-    assert!(!record::data_differs(&at(1, 4), &at(2, 5)));
-    assert!(record::require_revisions(&at(1, 4), &at(2, 5)).is_err());
-    assert!(record::require_revisions(&at(1, 5), &at(2, 5)).is_ok());
-}
-
-#[test]
 fn member_lists_differ_only_if_they_stay_different() {
     for (later, expected) in [(4, Some("member-lists")), (3, None)] {
-        let list = |count| Vec::from_iter((1..=count).map(|id| member(id, "").member));
+        let list = |count| Vec::from_iter((1..=count).map(|id| member(id, "").member().clone()));
         let listing = |(id, first, second)| Observed {
             confirmed: Some(list(first)),
             recheck: Some(Recheck { members: list(second), ..Recheck::default() }),
@@ -221,7 +222,8 @@ fn only_a_member_that_may_be_gone_is_replaced() {
         assert_eq!(Silence::of_error(error), Some(silence));
         let mut members = vec![member(1, ""), member(2, ""), silent(error)];
         for member in &mut members {
-            member.metrics.0 = member.metrics.0.replace("Remote=\"3\"} 1", "Remote=\"3\"} 0");
+            let metrics = &mut member.readings.get_or_insert_default().metrics;
+            *metrics = metrics.replace("Remote=\"3\"} 1", "Remote=\"3\"} 0");
         }
         let found = diagnose(&Summary::of(members, Inspection::default(), NOW));
         assert_eq!(commands(&found).concat().contains("remove"), is_replaced, "{error}");
@@ -232,7 +234,7 @@ fn only_a_member_that_may_be_gone_is_replaced() {
 fn a_founder_that_has_never_joined_is_not_removed() {
     for (name, expected) in [("m3", ""), ("", "member remove 3")] {
         let member = pb::Member { id: 3, name: name.into(), ..pb::Member::default() };
-        let found = with_third(Observed { member, ..Observed::default() }, Inspection::default());
+        let found = with_third(Observed::of(member), Inspection::default());
         assert_eq!(commands(&found).concat(), expected);
     }
 }
@@ -240,8 +242,8 @@ fn a_founder_that_has_never_joined_is_not_removed() {
 #[test]
 fn a_shared_client_url_needs_action_only_if_it_is_local() {
     for (url, severity) in [("http://localhost:2379", "warning"), ("http://balancer:1", "advice")] {
-        let mut members = [1, 2, 3].map(|id| member(id, ""));
-        members.iter_mut().for_each(|it| it.member.client_ur_ls = vec![url.into()]);
+        let members =
+            [1, 2, 3].map(|id| member(id, "").listed(|it| it.client_ur_ls = vec![url.into()]));
         let found = diagnose(&Summary::of(members.into(), Inspection::default(), NOW)).findings;
         assert_eq!((&*found[0].kind, &*found[0].severity), ("client-url", severity));
     }
@@ -257,7 +259,7 @@ fn a_step_for_all_members_names_those_that_were_not_examined() {
 #[test]
 fn the_history_is_given_up_only_after_other_remedies() {
     let save = "snapshot save";
-    let quorate = "quorate_disk_stalled_seconds 0\nquorate_restore_flag_set 0";
+    let quorate = "quorate_disk_stalled_seconds 0";
     for (in_use, product, first) in [
         (10, "", &["defrag"][..]),
         (80, "", &["du", save, save, save, "compaction --physical"]),
@@ -309,7 +311,8 @@ fn a_member_that_its_peers_reach_is_not_replaced() {
 #[test]
 fn a_slow_response_widens_the_bounds_of_a_clock() {
     let date = Some("Thu, 01 Jan 1970 00:01:40 GMT");
-    let offset = clock_offset(date, Duration::from_secs(97), Duration::from_secs(102)).unwrap();
+    let offset =
+        state::clock_offset(date, Duration::from_secs(97), Duration::from_secs(102)).unwrap();
     assert_eq!((offset.min_ms, offset.max_ms), (-2000, 4000));
 }
 
@@ -319,10 +322,9 @@ fn the_console_reports_a_lag_only_if_it_lasts() {
         let samples = format!(
             "etcd_server_proposals_committed_total 9\netcd_server_proposals_applied_total {applied}"
         );
-        let Observed { member, mut status, metrics, .. } = member(id, &samples);
-        status.as_mut().unwrap().db_size_quota = 0;
-        let readings = Some(Readings { metrics: metrics.0, ..Readings::default() });
-        MemberState { member: Some(member), status, readings, ..MemberState::default() }
+        let mut state = member(id, &samples).state;
+        state.status.as_mut().unwrap().db_size_quota = 0;
+        state
     };
     let members = [(1, 9), (2, 9), (3, 8)].map(state).to_vec();
     let mut overview = OverviewResponse { members, ..OverviewResponse::default() };
@@ -376,9 +378,9 @@ fn voters_that_all_answer_are_not_restored() {
 
 #[test]
 fn a_replica_without_a_leader_shows_that_the_voters_are_lost() {
-    let gone = |id| Observed { member: member(id, "").member, ..silent("connection refused") };
-    let mut replica = member(3, "quorate_replica_flag_set 1\netcd_server_has_leader 0");
-    replica.member.is_learner = true;
+    let gone = |id| member(id, "").failing("connection refused");
+    let replica = member(3, "quorate_replica_flag_set 1\netcd_server_has_leader 0");
+    let replica = replica.listed(|it| it.is_learner = true);
     let found = report([gone(1), gone(2), replica]);
     assert!(found.contains("probably has no quorum") && found.contains("Fail over"), "{found}");
     assert!(!report([1, 2, 3].map(gone)).contains("probably has no quorum"));
@@ -387,19 +389,25 @@ fn a_replica_without_a_leader_shows_that_the_voters_are_lost() {
 #[test]
 fn causes_are_named() {
     let added = |url: &str| Observed {
-        member: pb::Member { id: 3, peer_ur_ls: vec![url.into()], ..pb::Member::default() },
         peer_port: Some(PeerPort::default()),
-        ..Observed::default()
+        ..Observed::of(pb::Member { id: 3, peer_ur_ls: vec![url.into()], ..pb::Member::default() })
     };
     let third = || member(3, "");
-    let learner = pb::Member { is_learner: true, ..third().member };
+    let mut quorate = third();
+    quorate.quorate_version = "1.3".into();
     let settings = vec![crate::settings::setting("client-cert-auth", true)];
     for (third, cause) in [
         (added("http://m3:2379"), "their client port"),
         (added("http://m3:2380"), "runs as another cluster"),
-        (Observed { member: learner, ..third() }, "member promote 3"),
-        (Observed { has_client_purpose: Some(false), settings, ..third() }, "JSON gateway of m3"),
-        (Observed { is_quorate: true, quorate_version: "1.2".into(), ..third() }, "Quorate 1.2"),
+        (third().listed(|it| it.is_learner = true), "member promote 3"),
+        (
+            Observed {
+                has_client_purpose: Some(false),
+                ..third().reading(|it| it.settings = settings)
+            },
+            "JSON gateway of m3",
+        ),
+        (quorate, "Quorate 1.3"),
     ] {
         assert!(report([member(1, ""), member(2, ""), third]).contains(cause), "{cause}");
     }
@@ -410,9 +418,10 @@ fn a_replica_is_no_voter_and_needs_a_spare_place() {
     const FLAG: &str = "quorate_replica_flag_set 1";
     assert_eq!(kinds(member(3, FLAG)), "warning replica-flag");
     for (limit, expected) in [(1, "learner-limit voters"), (2, "voters")] {
-        let mut members = Vec::from([member(1, ""), member(2, ""), member(3, FLAG)]);
-        members[0].settings.push(crate::settings::setting("max-learners", limit));
-        members[2].member.is_learner = true;
+        let settings = vec![crate::settings::setting("max-learners", limit)];
+        let replica = member(3, FLAG).listed(|it| it.is_learner = true);
+        let mut members =
+            vec![member(1, "").reading(|it| it.settings = settings), member(2, ""), replica];
         (members[2].is_tested, members[2].confirmed) = (true, Some(Vec::new()));
         let cluster = Summary::of(members, Inspection::default(), NOW);
         let replica = &cluster.members[2];

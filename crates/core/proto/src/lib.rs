@@ -15,7 +15,6 @@
 mod depth;
 pub mod json;
 mod member;
-pub mod metrics;
 mod rejected;
 #[cfg(feature = "search")]
 mod search;

@@ -88,24 +88,6 @@ impl Tls {
         incoming.chain(outgoing.iter().flat_map(|client| client.loaded())).collect()
     }
 
-    /// Whether the files of a port load as they are now. A running port may keep earlier contents.
-    pub fn would_load(&self, endpoint: Endpoint) -> bool {
-        let (settings, is_served) = match endpoint {
-            Endpoint::Peer => (&self.peer, self.peers.is_some()),
-            Endpoint::Client | Endpoint::Metrics => {
-                (&self.client, self.clients.is_some() || self.metrics.is_some())
-            }
-        };
-        let quiet: Report = Arc::new(drop);
-        if is_served {
-            return Server::new(settings, &self.algorithms, &[], 1, &quiet).is_ok();
-        }
-        // The dialer for peers is made even if no peer URL uses TLS.
-        let has_files = !settings.is_empty() || !settings.trusted_ca_file.is_empty();
-        !(endpoint == Endpoint::Peer && has_files)
-            || Client::new(settings, &self.algorithms, &[], &quiet).is_ok()
-    }
-
     fn new_client(&self, settings: &Settings, protocols: &[&str]) -> Result<Arc<Client>, TlsError> {
         let client = Arc::new(Client::new(settings, &self.algorithms, protocols, &self.report)?);
         let mut outgoing = self.outgoing.lock();

@@ -1,5 +1,5 @@
-//! Checks certificates, keys and cipher suites by loading them as the server does, and by running
-//! TLS handshakes between two ends in this process.
+//! Reports the files with which the server would not start, and tries the certificates in TLS
+//! handshakes between two ends in this process.
 //!
 //! *Absent.* The certificates of `--auto-tls`, which the server generates if they are missing.
 
@@ -9,6 +9,7 @@ use config::Config;
 use net::tls::{self, Algorithms, Client, HandshakeError, Server, TlsError, Version};
 use net::{Dialer, RemoteAddress, Stream, Url};
 use process::tls::{client_settings, peer_settings};
+use quorate_server::{StartPart, start_obstacles};
 use rpc::TlsOptions;
 use tokio::net::UnixStream;
 
@@ -16,9 +17,8 @@ use crate::directory::Member;
 use crate::report::{Report, Topic};
 use crate::settings::Settings;
 
-/// The remedy for a certificate or key that cannot be loaded.
-const CORRECT_FILE: &str =
-    "Correct the path, or replace the file. An RSA key needs at least 2048 bits.";
+const USABLE_SUITE: &str = "List a suite with ECDHE and GCM, such as \
+    TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, or remove --cipher-suites.";
 
 /// The remedy for a failed handshake, whose error says which of these rules is broken.
 pub(crate) const REISSUE: &str = "Use an unexpired certificate from a CA that every member trusts. \
@@ -34,15 +34,12 @@ pub(crate) async fn check(
     report: &mut Report,
 ) -> Option<Dialer> {
     let Settings { config, are_keys_visible, .. } = settings?;
+    report_obstacles(config, *are_keys_visible, report);
     let algorithms = check_algorithms(config, report)?;
     if !are_keys_visible {
         let message = "a certificate or key is in no hostPath volume";
         report.unchecked(Topic::Tls, message, "Use --pid while the member is running.");
         return None;
-    }
-    if let Err(why) = quorate_server::check_auth_token(&config.auth_token) {
-        let remedy = "Correct the option; an RSA key needs at least 2048 bits.";
-        report.refused(Topic::Settings, why, remedy);
     }
     check_client_ports(config, &algorithms, client, report).await;
     check_peer_port(config, member, &algorithms, report).await
@@ -55,20 +52,47 @@ pub(crate) fn plain_dialer() -> Option<Dialer> {
     Some(Dialer::new(Arc::new(client.ok()?), None))
 }
 
+fn report_obstacles(config: &Config, are_keys_visible: bool, report: &mut Report) {
+    const KEY: &str = "Correct the path, or replace the file. A URL with https needs a certificate, \
+                       and an RSA key at least 2048 bits.";
+    const RULES: &str = "Correct the path or the file.";
+    for (part, error) in start_obstacles(config) {
+        let (topic, flag, remedy) = match part {
+            StartPart::ClientTls | StartPart::PeerTls | StartPart::Token if !are_keys_visible => {
+                continue;
+            }
+            StartPart::Ciphers => (Topic::Tls, "cipher-suites", USABLE_SUITE),
+            StartPart::ClientTls => (Topic::Tls, "cert-file", KEY),
+            StartPart::PeerTls => (Topic::Tls, "peer-cert-file", KEY),
+            StartPart::Token => (
+                Topic::Settings,
+                "auth-token",
+                "Correct the option; an RSA key needs at least 2048 bits.",
+            ),
+            StartPart::Limits => (Topic::Settings, "limits", RULES),
+            StartPart::AuditPolicy => (Topic::Settings, "audit-policy", RULES),
+            StartPart::Log => {
+                (Topic::Settings, "log-outputs", "Create the directory, or correct the path.")
+            }
+        };
+        report.refused(topic, format!("--{flag}: {error}"), remedy);
+    }
+}
+
 fn check_algorithms(config: &Config, report: &mut Report) -> Option<Algorithms> {
-    let remedy = "List a suite with ECDHE and GCM, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, \
-                  or remove --cipher-suites.";
+    let (min, max) =
+        (Version::parse(&config.tls_min_version), Version::parse(&config.tls_max_version));
     let suites = &config.cipher_suites;
-    let parse = || {
-        let min = Version::parse(&config.tls_min_version)?;
-        Algorithms::new(suites, min, Version::parse(&config.tls_max_version)?)
-    };
-    let algorithms = parse().inspect_err(|error| report.blocked(Topic::Tls, error, remedy)).ok()?;
+    let algorithms = Algorithms::new(suites, min.ok()?, max.ok()?).ok()?;
     let ignored = tls::check_ciphers(suites).unwrap_or_default();
     if !ignored.is_empty() {
         let message = format!("Quorate ignores the cipher suites {}", ignored.join(", "));
         if ignored.len() == suites.len() {
-            report.warning(Topic::Tls, format!("{message}, so it offers only TLS 1.3"), remedy);
+            report.warning(
+                Topic::Tls,
+                format!("{message}, so it offers only TLS 1.3"),
+                USABLE_SUITE,
+            );
         } else {
             report.warning(Topic::Tls, message, "Make sure that no client depends on them.");
         }
@@ -141,10 +165,7 @@ async fn check_peer_port(
             }
         }
     }
-    let client = new_client(&settings, algorithms).inspect_err(|error| {
-        report.refused(Topic::Tls, format!("--peer-cert-file: {error}"), CORRECT_FILE);
-    });
-    Some(Dialer::new(Arc::new(client.ok()?), None))
+    Some(Dialer::new(Arc::new(new_client(&settings, algorithms).ok()?), None))
 }
 
 fn is_tls(url: &Url) -> bool {
@@ -163,17 +184,9 @@ fn new_server(
     flag: &str,
     report: &mut Report,
 ) -> Option<Server> {
-    let file = &settings.cert_file;
     let loaded = Server::new(settings, algorithms, &[], tls::HANDSHAKES_MAX, &ignore_notes());
-    match &loaded {
-        Ok(_) => report.info(Topic::Tls, format!("Quorate loads {flag}={file} and its key")),
-        Err(error) if file.is_empty() || settings.key_file.is_empty() => {
-            let remedy = format!("Set {flag} and its key file, or use http in the URLs.");
-            report.refused(Topic::Tls, format!("a URL uses TLS: {error}"), &remedy);
-        }
-        Err(error) => {
-            report.refused(Topic::Tls, format!("{flag}={file}: {error}"), CORRECT_FILE);
-        }
+    if loaded.is_ok() {
+        report.info(Topic::Tls, format!("Quorate loads {flag}={} and its key", settings.cert_file));
     }
     for cause in tls::unsupported_authorities(settings) {
         let remedy =

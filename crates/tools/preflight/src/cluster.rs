@@ -3,7 +3,7 @@
 //! *Invariants.* Only logins and the list of alarms add entries to the cluster's log. Neither
 //! changes a key or the revision.
 
-use base::{Comparison, MemberId};
+use base::MemberId;
 use ctl::{Collector, Connection};
 use diagnosis::{Condition, NotChecked, Silence, Summary};
 use peer::Version;
@@ -39,7 +39,7 @@ pub(crate) async fn check(connection: &Connection, observed: &mut Observed, repo
             return report.unchecked(Topic::Cluster, failure.reason(), remedy);
         }
     };
-    let listed = || cluster.members.iter().map(|it| &it.member);
+    let listed = || cluster.members.iter().map(diagnosis::Observed::member);
     if let Some(own) = observed.own.filter(|own| listed().all(|it| it.id != own.get())) {
         let message = format!("the cluster at the endpoints has no member {own}");
         return report.unchecked(Topic::Cluster, message, "Name the endpoints of its cluster.");
@@ -50,7 +50,7 @@ pub(crate) async fn check(connection: &Connection, observed: &mut Observed, repo
         if let Some(endpoint) = &member.endpoint {
             let dialer = connection.tls.dialer(std::slice::from_ref(endpoint)).ok().flatten();
             let url = Target::new(endpoint, dialer).url().cloned();
-            observed.client_urls.insert(MemberId(member.member.id), Vec::from_iter(url));
+            observed.client_urls.insert(MemberId(member.id()), Vec::from_iter(url));
         }
         check_member(&cluster, member, observed, report);
     }
@@ -64,7 +64,7 @@ fn check_member(
     observed: &mut Observed,
     report: &mut Report,
 ) {
-    let (member, id) = (&probed.member, MemberId(probed.member.id));
+    let (member, id) = (probed.member(), MemberId(probed.id()));
     let role = if member.is_learner { "learner" } else { "member" };
     let name = if member.name.is_empty() { String::new() } else { format!(" ({})", member.name) };
     let subject = format!("{role} {id}{name}");
@@ -85,7 +85,7 @@ fn check_member(
             observed.cluster_version = release(&downgrade.target_version);
         }
     }
-    let why = probed.error.as_deref().unwrap_or(match probed.status {
+    let why = probed.error().unwrap_or(match probed.status {
         Some(_) => "it had no leader when it was asked",
         None => "it was added, but has never started",
     });
@@ -129,43 +129,20 @@ fn check_member(
 /// With the initial corruption check, neither etcd nor Quorate starts again on a member whose data
 /// differs from that of the others.
 fn check_data(cluster: &Summary, report: &mut Report) {
-    let voters = Vec::from_iter(cluster.members.iter().filter(|it| it.is_healthy_voter()));
-    let (mut earlier, mut obstacle) = (Vec::<diagnosis::Contents>::new(), None);
-    for voter in &voters {
-        let own = match &voter.contents {
-            Some(Ok(own)) => *own,
-            Some(Err(NotChecked(why))) if voters.len() > 1 => {
-                obstacle = Some(why.as_str());
-                continue;
-            }
-            _ => continue,
-        };
-        for other in &earlier {
-            match own.compare(*other) {
-                Comparison::Equal => {}
-                Comparison::Incomparable if own.revision == other.revision => {
-                    obstacle.get_or_insert("a compaction made their hashes incomparable");
-                }
-                _ => {
-                    let (id, revision) = (MemberId(voter.member.id), own.revision);
-                    let message = format!(
-                        "the members have different data: member {id} and another differ at \
-                         revision {revision}"
-                    );
-                    let remedy = format!("{COMPARE}, and replace the one that differs.");
-                    return report.blocked(Topic::Cluster, message, &remedy);
-                }
-            }
-        }
-        earlier.push(own);
+    if let Some(differing) = cluster.members.iter().find(|it| cluster.is_diverged(it)) {
+        let id = MemberId(differing.id());
+        let message = format!("the members have different data: member {id} and another differ");
+        let remedy = format!("{COMPARE}, and replace the one that differs.");
+        return report.blocked(Topic::Cluster, message, &remedy);
     }
-    match obstacle {
+    let voters = Vec::from_iter(cluster.members.iter().filter(|it| it.is_healthy_voter()));
+    match voters.iter().find_map(|it| cluster.require_hash(it).err()).filter(|_| voters.len() > 1) {
         None => {}
-        Some(why) if Collector::is_denial(why) => {
+        Some(NotChecked(why)) if Collector::is_denial(&why) => {
             let message = format!("this user may not compare the data of the members: {why}");
             report.unchecked(Topic::Cluster, message, LOG_IN_AS_ROOT);
         }
-        Some(why) => {
+        Some(NotChecked(why)) => {
             let message = format!("the data of the members could not be compared: {why}");
             report.warning(Topic::Cluster, message, &format!("{COMPARE}."));
         }
@@ -185,25 +162,27 @@ mod tests {
     #[test]
     fn only_a_voter_that_is_known_to_be_unhealthy_or_different_blocks() {
         fn fails(member: &mut diagnosis::Observed, error: &str) {
-            (member.confirmed, member.error) = (None, Some(error.to_owned()));
+            (member.confirmed, member.error) = (None, error.to_owned());
         }
         fn lags(member: &mut diagnosis::Observed) {
             fails(member, "context deadline exceeded");
             member.status.as_mut().unwrap().raft_applied_index = 3999;
         }
-        let healthy = |id| diagnosis::Observed {
-            member: pb::Member { id, client_ur_ls: vec!["a".into()], ..pb::Member::default() },
-            status: Some(pb::StatusResponse {
+        let healthy = |id| {
+            let mut it = diagnosis::Observed::of(pb::Member {
+                id,
+                client_ur_ls: vec!["a".into()],
+                ..pb::Member::default()
+            });
+            it.status = Some(pb::StatusResponse {
                 leader: 1,
                 raft_term: 2,
                 raft_index: 5000,
                 raft_applied_index: 5000,
                 ..pb::StatusResponse::default()
-            }),
-            is_tested: true,
-            confirmed: Some(Vec::new()),
-            contents: Some(Ok(Contents { revision: 14, ..Contents::default() })),
-            ..diagnosis::Observed::default()
+            });
+            let contents = Some(Ok(Contents { revision: 14, ..Contents::default() }));
+            diagnosis::Observed { is_tested: true, confirmed: Some(Vec::new()), contents, ..it }
         };
         let cases: [(fn(&mut diagnosis::Observed), _, _); 6] = [
             (|_| {}, Ready, "is the leader"),
@@ -211,7 +190,7 @@ mod tests {
             (
                 |it| {
                     lags(it);
-                    it.member.is_learner = true;
+                    it.member.as_mut().unwrap().is_learner = true;
                 },
                 Ready,
                 "1001 entries behind",

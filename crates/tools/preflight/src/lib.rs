@@ -13,8 +13,7 @@
 //! 2. Settings, certificates and the directory of a stopped member are judged by the code that the
 //!    server runs when it starts.
 //!
-//! *Absent.* The files of flags that etcd does not have, such as `--limits`. The permissions of the
-//! user that will run the server.
+//! *Absent.* The permissions of the user that will run the server.
 
 mod certificates;
 mod cluster;

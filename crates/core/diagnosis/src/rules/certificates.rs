@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::check::Severity::{Critical, Warning};
 use crate::check::{NotChecked, Outcome, Severity, fail, pass_if_all};
-use crate::metrics::{Sample, samples};
+use crate::metrics::Sample;
 use crate::remedy::Remedy;
 use crate::text::{age, safe};
 use crate::{Certificate, Observed, Summary};
@@ -32,7 +32,7 @@ pub(super) fn expiring(cluster: &Summary) -> Outcome {
 
 /// Fails unless all certificate files of the member are known.
 fn files(member: &Observed) -> Result<(), NotChecked> {
-    if !member.uses_tls() || !samples(member.page()?, EXPIRY).is_empty() {
+    if !member.uses_tls() || !member.page()?.samples(EXPIRY).is_empty() {
         return Ok(());
     }
     let seen: Vec<_> = member.certificates.iter().map(|it| it.place.as_str()).collect();
@@ -64,11 +64,11 @@ pub(super) fn old_authorities(cluster: &Summary) -> Outcome {
 /// The certificates that a Quorate member reports: the expired or expiring CAs whose file also has
 /// a lasting one, and all others. A short-lived certificate counts only once it is overdue.
 fn loaded(member: &Observed, now: Duration) -> (Vec<Certificate>, Vec<Certificate>) {
-    let all = samples(&member.metrics, EXPIRY);
+    let all = member.metrics().samples(EXPIRY);
     let is_ca = |it: &Sample<'_>| it.label("kind") == "ca";
     let lasts = |it: &Sample<'_>| it.value - now.as_secs_f64() >= WARNING_SECONDS as f64;
     let (mut old, mut others) = (Vec::new(), Vec::new());
-    let warning_times = samples(&member.metrics, WARNING_TIME);
+    let warning_times = member.metrics().samples(WARNING_TIME);
     let is_on_schedule = |sample: &Sample<'_>| {
         let short = warning_times.iter().filter(|it| it.value < WARNING_SECONDS as f64);
         let mut own = short.filter(|it| it.labels == sample.labels);

@@ -4,12 +4,10 @@
 //! and a corrupt leader raises the alarm for an intact follower. Disarming needs all remaining
 //! voters compared.
 
-use base::Comparison;
-
 use crate::action::Action;
 use crate::check::Severity::Critical;
-use crate::check::{NotChecked, Outcome, fail, pass_if_all};
-use crate::record::{missed_changes, require_revisions};
+use crate::check::{Outcome, fail, pass_if_all};
+use crate::record::{missed_changes, ordered_readings};
 use crate::remedy::{Majority, Remedy};
 use crate::text::{names, safe};
 use crate::{Contents, Observed, Summary};
@@ -36,8 +34,8 @@ pub(super) fn equal(cluster: &Summary) -> Outcome {
         return pass_if_all(cluster, Observed::answer);
     } else {
         return pass_if_all(cluster, |member| {
-            require_hash(cluster, member)?;
-            cluster.answering().iter().try_for_each(|it| require_revisions(member, it))
+            cluster.require_hash(member)?;
+            cluster.answering().iter().try_for_each(|it| ordered_readings(member, it).map(drop))
         });
     };
     let alarms = alarmed.iter().map(|id| format!("Alarm CORRUPT was raised by member {id:x}."));
@@ -57,33 +55,20 @@ pub(super) fn equal(cluster: &Summary) -> Outcome {
     fail(Critical, kind, summary, evidence, repair(cluster, &alarmed))
 }
 
-/// Fails unless the member's hash is comparable with those of the members that have not diverged.
-fn require_hash(cluster: &Summary, member: &Observed) -> Result<(), NotChecked> {
-    let own = member.contents()?;
-    let others = cluster.select(&|it| !cluster.is_diverged(it));
-    let mut hashes = others.iter().flat_map(|it| it.contents());
-    match hashes.all(|it| it.compare(own) != Comparison::Incomparable) {
-        true => Ok(()),
-        false => {
-            Err("the hashes are not comparable after a compaction; try after the next put".into())
-        }
-    }
-}
-
 /// Whether doctor or the members themselves have compared this member's data.
 fn is_compared(cluster: &Summary, member: &Observed) -> bool {
     let is_reported = cluster.members.iter().any(|it| !it.diverged.is_empty());
     cluster.is_diverged(member)
-        || require_hash(cluster, member).is_ok()
+        || cluster.require_hash(member).is_ok()
         || (is_reported && member.status.is_some())
 }
 
 fn repair(cluster: &Summary, alarmed: &[u64]) -> Remedy {
     // A single voter cannot be compared.
     let is_known = |it: &Observed| cluster.voters == 1 || is_compared(cluster, it);
-    let unknown = cluster.select(&|it| !it.member.is_learner && !is_known(it));
+    let unknown = cluster.select(&|it| !it.is_learner() && !is_known(it));
     let mut faulty = cluster.select(&|it| {
-        cluster.is_diverged(it) || (alarmed.contains(&it.member.id) && !is_compared(cluster, it))
+        cluster.is_diverged(it) || (alarmed.contains(&it.id()) && !is_compared(cluster, it))
     });
     faulty.sort_by_key(|it| !cluster.is_diverged(it));
     let mut remedy = Remedy::default();
@@ -106,6 +91,6 @@ fn repair(cluster: &Summary, alarmed: &[u64]) -> Remedy {
     let saved = remedy.step(STOP_CLIENTS).save(cluster).restore(CHOOSE);
     let Some(majority) = majority else { return saved.done() };
     // "alarm disarm" clears all alarms, so it waits for the last doubtful member.
-    let is_last = faulty.iter().chain(&unknown).all(|it| it.member.id == faulty[0].member.id);
+    let is_last = faulty.iter().chain(&unknown).all(|it| it.id() == faulty[0].id());
     saved.replace(&majority, is_last && !alarmed.is_empty())
 }

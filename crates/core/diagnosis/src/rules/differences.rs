@@ -48,7 +48,7 @@ pub(super) fn peer_urls(cluster: &Summary, member: &Observed) -> Outcome {
     cluster.require_list()?;
     member.setting(PEER_URLS)?;
     let Some(configured) = member.unregistered_peer_urls() else { return Ok(Passed) };
-    let (registered, shown) = (safe(&member.member.peer_ur_ls.join(",")), safe(&configured));
+    let (registered, shown) = (safe(&member.member().peer_ur_ls.join(",")), safe(&configured));
     let summary = format!("The peer URL of {} differs from the registered one.", member.name());
     let evidence = [format!("The member list has {registered}, but --{PEER_URLS} is {shown}.")];
     // The flag has no effect after the first start, so it may be the outdated one of the two.
@@ -66,14 +66,15 @@ pub(super) fn peer_urls(cluster: &Summary, member: &Observed) -> Outcome {
                     reachable at their registered URLs. If that is impossible, restore the cluster.";
         return fail(Critical, "peer-url", summary, evidence, Remedy::new(step));
     }
-    let update = Action::UpdatePeerUrls(&member.member, &configured).anywhere(cluster);
+    let update = Action::UpdatePeerUrls(member.member(), &configured).anywhere(cluster);
     let remedy = Remedy::default().run("If the member has moved, register its new URL.", [update]);
     fail(Warning, "peer-url", summary, evidence, remedy)
 }
 
 pub(super) fn client_urls(cluster: &Summary) -> Outcome {
     cluster.require_list()?;
-    let mut shared = group(cluster.members.iter().map(|it| (it.member.client_ur_ls.join(","), it)));
+    let mut shared =
+        group(cluster.members.iter().map(|it| (it.member().client_ur_ls.join(","), it)));
     shared.retain(|(urls, members)| !urls.is_empty() && members.len() > 1);
     if shared.is_empty() {
         return pass_if_all(cluster, require_advertised);
@@ -96,7 +97,7 @@ pub(super) fn client_urls(cluster: &Summary) -> Outcome {
 /// A URL that fails from here may still work for the clients, so this is no finding.
 fn require_advertised(member: &Observed) -> Result<(), NotChecked> {
     member.answer()?;
-    let urls = &member.member.client_ur_ls;
+    let urls = &member.member().client_ur_ls;
     match &member.endpoint {
         Some(endpoint) if urls.iter().any(|url| url.ends_with(endpoint)) => Ok(()),
         Some(_) if member.is_tested => Err(NotChecked(format!(
@@ -132,7 +133,7 @@ fn require_settings(member: &Observed) -> Result<(), NotChecked> {
     if member.setting("auth-token")?.starts_with("jwt") && member.setting(TOKEN_KEY).is_err() {
         return Err("its token key is not reported; compare the files".into());
     }
-    if member.uses_tls() && !member.is_quorate {
+    if member.uses_tls() && !member.is_quorate() {
         return Err("etcd does not report its CAs; compare the files".into());
     }
     Ok(())

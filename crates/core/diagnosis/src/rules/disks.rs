@@ -22,7 +22,7 @@ pub(super) fn stalled(cluster: &Summary, member: &Observed) -> Outcome {
     member.page()?;
     let evidence = match stalled_seconds(member) {
         Some(seconds) => format!("A write or a sync has been running for {seconds:.1} s."),
-        None if !member.is_quorate && is_blocked_etcd(cluster, member)? => {
+        None if !member.is_quorate() && is_blocked_etcd(cluster, member)? => {
             "It receives messages, but completes no log sync and hardly replies.".to_owned()
         }
         None => return Ok(Passed),
@@ -62,7 +62,7 @@ pub(super) fn slow(cluster: &Summary, member: &Observed) -> Outcome {
 /// The mean time of the recent syncs, if it is too long.
 fn slow_sync(member: &Observed) -> Result<Option<Duration>, NotChecked> {
     let syncs = member.increase(SYNCS)?;
-    let recent = disk_latency(&member.metrics, &member.earlier).filter(|it| it.is_recent);
+    let recent = disk_latency(member.metrics(), member.earlier()).filter(|it| it.is_recent);
     let mean = recent.ok_or("no log sync was completed between the two readings")?.time;
     Ok((mean > SYNC_TIME_MAX && mean.as_secs_f64() * syncs >= SLOW_SECONDS_MIN).then_some(mean))
 }

@@ -1,14 +1,14 @@
 //! Shows what the members' witnesses know of other histories.
 //!
 //! *Absent.* Any comparison. The members make it, because two histories may have the same IDs.
-//! etcd and Quorate 1.1 report nothing, which is no gap in the check.
+//! etcd reports nothing, which is no gap in the check.
 
 use proto::quorate::v1::HistoryReport;
 
 use crate::backup::Backup;
 use crate::check::Severity::{Advice, Warning};
 use crate::check::{Outcome, fail, group, pass_if_all};
-use crate::metrics::{HISTORY_REPORTS, samples};
+use crate::metrics::HISTORY_REPORTS;
 use crate::remedy::Remedy;
 use crate::text::{names, printable, safe, sentence};
 use crate::{Observed, Summary};
@@ -18,8 +18,8 @@ pub(super) const OTHER_HISTORY: &str = "other-history";
 
 /// Whether a member has made the comparison.
 pub(super) fn is_reported(cluster: &Summary) -> bool {
-    let has_gauge = |it: &Observed| !samples(&it.metrics, HISTORY_REPORTS).is_empty();
-    cluster.members.iter().any(|it| has_gauge(it) || !it.reports.is_empty())
+    let has_gauge = |it: &Observed| !it.metrics().samples(HISTORY_REPORTS).is_empty();
+    cluster.members.iter().any(|it| has_gauge(it) || !it.readings().reports.is_empty())
 }
 
 /// One outcome for each witness, however many members report it.
@@ -39,15 +39,15 @@ pub(super) fn witnesses(cluster: &Summary) -> Vec<Outcome> {
 
 /// Whether a member counts the reports about the backup, which it does only after a comparison.
 fn is_backup_compared(cluster: &Summary) -> bool {
-    let mut counts = cluster.members.iter().flat_map(|it| samples(&it.metrics, HISTORY_REPORTS));
+    let mut counts = cluster.members.iter().flat_map(|it| it.metrics().samples(HISTORY_REPORTS));
     counts.any(|it| it.label("witness") == "backup")
 }
 
 /// A member's reports. Their texts need a login, so the metrics may count further ones.
 fn reports(member: &Observed) -> Vec<HistoryReport> {
-    let mut all = member.reports.clone();
+    let mut all = member.readings().reports.clone();
     all.retain(|it| it.witness != super::REHEARSAL);
-    for sample in samples(&member.metrics, HISTORY_REPORTS).iter().filter(|it| it.value > 0.0) {
+    for sample in member.metrics().samples(HISTORY_REPORTS).iter().filter(|it| it.value > 0.0) {
         let (witness, is_advice) = (sample.label("witness"), sample.label("level") == "advice");
         if !all.iter().any(|it| it.witness == witness && it.is_advice == is_advice) {
             all.push(HistoryReport {
@@ -69,7 +69,7 @@ fn reports(member: &Observed) -> Vec<HistoryReport> {
 fn describe(reports: &[(HistoryReport, &Observed)]) -> Outcome {
     let HistoryReport { witness, subject, is_advice, .. } = &reports[0].0;
     let mut members = Vec::from_iter(reports.iter().map(|(_, member)| *member));
-    members.dedup_by_key(|it| it.member.id);
+    members.dedup_by_key(|it| it.id());
     let who = names(&members);
     let (kind, summary) = match witness.as_str() {
         "backup" => (

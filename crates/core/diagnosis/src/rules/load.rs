@@ -13,7 +13,7 @@ const ETCD_RESERVED_DESCRIPTORS: f64 = 150.0;
 
 pub(super) fn descriptors(_: &Summary, member: &Observed) -> Outcome {
     let (open, limit) = (member.number("process_open_fds")?, member.number("process_max_fds")?);
-    let reserved = if member.is_quorate { 0.0 } else { ETCD_RESERVED_DESCRIPTORS };
+    let reserved = if member.is_quorate() { 0.0 } else { ETCD_RESERVED_DESCRIPTORS };
     if open <= (limit - reserved) * DESCRIPTORS_WARNING {
         return Ok(Passed);
     }
@@ -26,12 +26,12 @@ pub(super) fn watchers(_: &Summary, member: &Observed) -> Outcome {
     let slow = member.sustained("etcd_debugging_mvcc_slow_watcher_total")?;
     // etcd also counts each new watcher of an earlier revision, for up to 100 ms.
     let is_backlog =
-        member.is_quorate || member.sustained("etcd_debugging_mvcc_pending_events_total")? > 0.0;
+        member.is_quorate() || member.sustained("etcd_debugging_mvcc_pending_events_total")? > 0.0;
     if slow <= 0.0 || !is_backlog {
         return Ok(Passed);
     }
     let summary = format!("Watchers of {} do not keep up.", member.name());
-    let all = member.metrics.counters().watchers;
+    let all = member.metrics().counters().watchers;
     let evidence = format!("Behind in both readings: {slow} of {all} watchers.");
     let remedy = Remedy::new(
         "Restart the client that has stopped reading, or let it watch fewer keys. \

@@ -22,7 +22,7 @@ const ASK_LOCALLY: &str = "If it runs Quorate and has no quorum, ask it on its o
     \"snapshot save --consistency s\" work there too.";
 
 pub(super) fn quorum(cluster: &Summary) -> Outcome {
-    let answering = cluster.select(&|it| it.status.is_some() && !it.member.is_learner).len();
+    let answering = cluster.select(&|it| it.status.is_some() && !it.is_learner()).len();
     let is_stranded = |it: &Observed| it.is_silent || (it.status.is_some() && !it.has_leader());
     let summary = match answering {
         _ if cluster.has_committed() => return Ok(Passed),
@@ -92,7 +92,7 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
     };
     let is_peer_port = member.has_failed_on_peer_port();
     let (meaning, step) = silence.map(|it| it.explain(is_peer_port)).unzip();
-    let mut evidence = vec![safe(member.error.as_deref().unwrap_or("It did not answer."))];
+    let mut evidence = vec![safe(member.error().unwrap_or("It did not answer."))];
     evidence.extend(meaning.map(str::to_owned));
     let is_down = matches!(silence, Some(Silence::Refused | Silence::NoRoute | Silence::NoAddress));
     let url = evidence[0].split_once(": ").map(|it| it.0).filter(|it| !it.contains(' '));
@@ -103,7 +103,7 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
         (_, Some(meaning)) => format!("{meaning} The error: {}", evidence[0]),
         (_, None) => evidence[0].clone(),
     };
-    let connected = cluster.select(&|it| is_connected(&it.metrics, member));
+    let connected = cluster.select(&|it| is_connected(it.metrics(), member));
     if !connected.is_empty() {
         evidence.push(format!("It still has a peer connection to {}.", names(&connected)));
     }
@@ -127,13 +127,14 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
 
 /// Whether another member reports another history at a peer URL of `member`.
 fn is_refused(cluster: &Summary, member: &Observed) -> bool {
-    let reports = cluster.members.iter().flat_map(|it| &it.reports).filter(|it| !it.is_advice);
+    let reports =
+        cluster.members.iter().flat_map(|it| &it.readings().reports).filter(|it| !it.is_advice);
     let mut urls = reports.flat_map(|it| it.subject.split(','));
-    urls.any(|url| member.member.peer_ur_ls.iter().any(|own| own == url))
+    urls.any(|url| member.member().peer_ur_ls.iter().any(|own| own == url))
 }
 
 fn refused(member: &Observed) -> Outcome {
-    let (name, urls) = (member.name(), safe(&member.member.peer_ur_ls.join(", ")));
+    let (name, urls) = (member.name(), safe(&member.member().peer_ur_ls.join(", ")));
     let summary = format!("{name} is missing, because a member of another history has its place.");
     let evidence = vec![format!("That member runs at {urls}, and the others refuse it.")];
     let remedy = Remedy::new(
@@ -144,8 +145,8 @@ fn refused(member: &Observed) -> Outcome {
 }
 
 fn unstarted(cluster: &Summary, member: &Observed) -> Outcome {
-    let (name, urls) = (member.name(), safe(&member.member.peer_ur_ls.join(", ")));
-    let (summary, step) = match member.member.name.is_empty() {
+    let (name, urls) = (member.name(), safe(&member.member().peer_ur_ls.join(", ")));
+    let (summary, step) = match member.member().name.is_empty() {
         true => (
             "was added but has never started",
             format!(
@@ -175,9 +176,9 @@ fn unstarted(cluster: &Summary, member: &Observed) -> Outcome {
 
 fn why_unstarted(cluster: &Summary, member: &Observed) -> Option<&'static str> {
     let port = |url: &String| url.rsplit_once(':')?.1.parse::<u16>().ok();
-    let clients = cluster.members.iter().flat_map(|it| &it.member.client_ur_ls);
+    let clients = cluster.members.iter().flat_map(|it| &it.member().client_ur_ls);
     let clients = Vec::from_iter(clients.filter_map(port));
-    if member.member.peer_ur_ls.iter().filter_map(port).any(|it| clients.contains(&it)) {
+    if member.member().peer_ur_ls.iter().filter_map(port).any(|it| clients.contains(&it)) {
         return Some(
             "Other members use that port as their client port. If it is not its peer port, \
              correct the URL with \"member update\".",
@@ -209,7 +210,7 @@ pub(super) fn unlisted(cluster: &Summary) -> Outcome {
 
 /// etcd's JSON gateway connects to its own member, with the server's certificate.
 pub(super) fn gateway(_: &Summary, member: &Observed) -> Outcome {
-    if member.is_quorate
+    if member.is_quorate()
         || member.has_client_purpose.ok_or("it has presented no certificate")?
         || member.setting("client-cert-auth")? != "true"
     {
@@ -223,7 +224,7 @@ pub(super) fn gateway(_: &Summary, member: &Observed) -> Outcome {
 
 pub(super) fn behind(cluster: &Summary, member: &Observed) -> Outcome {
     member.answer()?;
-    let (kind, problem) = match (cluster.condition(member), &member.error) {
+    let (kind, problem) = match (cluster.condition(member), member.error()) {
         _ if !cluster.has_quorum => return Err("there is no quorum".into()),
         (Condition::NoLeader, _) => ("no-leader", "has no leader"),
         (Condition::NotServing, Some(_)) if cluster.lag(member) == Some(0) => {
@@ -232,12 +233,12 @@ pub(super) fn behind(cluster: &Summary, member: &Observed) -> Outcome {
         (Condition::NotServing, _) => ("lag", "does not keep up with the leader"),
         (_, Some(error)) => return Err(NotChecked(safe(error))),
         _ if member.is_tested => return Ok(Passed),
-        _ => return member.readings().map(|_| Passed),
+        _ => return member.pages().map(|_| Passed),
     };
     let lag = cluster.lag(member).unwrap_or(0);
     let mut evidence = vec![format!("Committed entries that it has not applied: {lag}.")];
-    evidence.extend(member.error.as_deref().map(safe));
-    if member.metrics.number("etcd_disk_defrag_inflight") > Some(0.0) {
+    evidence.extend(member.error().map(safe));
+    if member.metrics().number("etcd_disk_defrag_inflight") > Some(0.0) {
         evidence.push("It is defragmenting its database.".to_owned());
     }
     let remedy = Remedy::new(
@@ -288,7 +289,7 @@ pub(super) fn count(cluster: &Summary) -> Outcome {
     let mut evidence = vec![format!("The quorum is {quorum} of {voters}.")];
     let mut remedy = Remedy::new("For production, run three or five voters on separate machines.");
     for learner in cluster.select(&|it| !it.serves_clients()) {
-        let (name, id) = (learner.name(), learner.member.id);
+        let (name, id) = (learner.name(), learner.id());
         evidence.push(format!("{name} is a learner, and has not been promoted."));
         remedy =
             remedy.step(&format!("If {name} is meant to vote, use \"member promote {id:x}\"."));

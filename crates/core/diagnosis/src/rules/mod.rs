@@ -48,8 +48,8 @@ type Applies = fn(&Summary) -> bool;
 const ALWAYS: Applies = |_| true;
 const SEVERAL: Applies = |it| it.members.len() > 1 || it.require_list().is_err();
 const ETCD_TLS: Applies =
-    |it| it.members.iter().any(|it| !it.is_quorate && it.has_client_purpose.is_some());
-const REPLICAS: Applies = |it| it.members.iter().any(|it| has_replica_flag(&it.metrics));
+    |it| it.members.iter().any(|it| !it.is_quorate() && it.has_client_purpose.is_some());
+const REPLICAS: Applies = |it| it.members.iter().any(|it| has_replica_flag(it.metrics()));
 const BACKUP: Applies =
     |it| Backup::of(&it.members, it.now).is_some() || !it.members.iter().any(Observed::has_metrics);
 

@@ -1,7 +1,6 @@
 //! Shows the obstacles that members have found when they rehearsed their own return.
 //!
-//! *Absent.* The checks, which each member makes with the code of its start. etcd and Quorate 1.1
-//! report nothing.
+//! *Absent.* The checks, which each member makes with the code of its start. etcd reports nothing.
 
 use proto::quorate::v1::HistoryReport;
 
@@ -15,8 +14,10 @@ use crate::{Observed, Summary};
 pub const REHEARSAL: &str = "rehearsal";
 
 fn all(cluster: &Summary) -> impl Iterator<Item = (&HistoryReport, &Observed)> {
-    let all =
-        cluster.members.iter().flat_map(|member| member.reports.iter().map(move |it| (it, member)));
+    let all = cluster
+        .members
+        .iter()
+        .flat_map(|member| member.readings().reports.iter().map(move |it| (it, member)));
     all.filter(|(report, _)| report.witness == REHEARSAL)
 }
 
@@ -59,8 +60,9 @@ mod tests {
             remedy: "correct it".into(),
         };
         let reports = [vec![report("names")], vec![report("names"), report("list")], vec![]];
-        let members =
-            (1..).zip(reports).map(|(id, reports)| Observed { reports, ..member(id, "") });
+        let members = (1..)
+            .zip(reports)
+            .map(|(id, reports)| member(id, "").reading(|it| it.reports = reports));
         let found = diagnose(&Summary::of(members.collect(), Inspection::default(), NOW)).findings;
         assert_eq!(Vec::from_iter(found.iter().map(|it| &*it.kind)), ["equal-names", "rejoin"]);
         assert_eq!(found[1].summary, "After the loss of a disk, m2 could not rejoin.");

@@ -8,7 +8,7 @@ use crate::text::names;
 use crate::{Observed, Summary};
 
 pub(super) fn flag_on_voters(cluster: &Summary) -> Outcome {
-    let voters = cluster.select(&|it| !it.member.is_learner && has_replica_flag(&it.metrics));
+    let voters = cluster.select(&|it| !it.is_learner() && has_replica_flag(it.metrics()));
     if voters.is_empty() {
         return pass_if_all(cluster, Observed::page);
     }
@@ -20,13 +20,12 @@ pub(super) fn flag_on_voters(cluster: &Summary) -> Outcome {
 
 pub(super) fn learner_limit(cluster: &Summary) -> Outcome {
     // A silent learner may be a replica. One that answers and is none is probably being promoted.
-    let staying =
-        cluster.select(&|it| it.is_replica() || (it.member.is_learner && it.status.is_none()));
+    let staying = cluster.select(&|it| it.is_replica() || (it.is_learner() && it.status.is_none()));
     let limit = |it: &Observed| -> Result<usize, NotChecked> {
         Ok(it.setting("max-learners")?.parse().map_err(|_| "its --max-learners is no number")?)
     };
     let count = staying.len();
-    let full = cluster.select(&|it| !it.member.is_learner && limit(it).is_ok_and(|it| it <= count));
+    let full = cluster.select(&|it| !it.is_learner() && limit(it).is_ok_and(|it| it <= count));
     if full.is_empty() {
         return pass_if_all(cluster, limit);
     }

@@ -13,11 +13,11 @@ use crate::{Observed, PeerCertificate, Summary};
 pub(super) fn files(cluster: &Summary) -> Outcome {
     let obstacles = |member: &Observed| {
         member.answer()?;
-        let missing = match member.is_quorate {
+        let missing = match member.is_quorate() {
             true => "it has not reported on its files",
             false => "etcd does not report on its files",
         };
-        Ok(member.next_start.as_ref().ok_or(missing)?.obstacles.join(" "))
+        Ok(member.readings().next_start.as_ref().ok_or(missing)?.obstacles.join(" "))
     };
     let affected = cluster.select(&|it| obstacles(it).is_ok_and(|text| !text.is_empty()));
     if affected.is_empty() {
@@ -42,7 +42,7 @@ pub(super) fn connections(cluster: &Summary) -> Outcome {
     for to in cluster.answering() {
         let known = evidence.len();
         for from in &cluster.members {
-            let attempt = to.new_connections.get(&from.member.id);
+            let attempt = to.new_connections.get(&from.id());
             if let Some(failed) = attempt.filter(|it| !it.error.is_empty() && !it.has_timed_out) {
                 let (from, to, error) = (from.name(), to.name(), safe(&failed.error));
                 evidence.push(format!("{from} cannot connect to {to}: {error}"));
@@ -117,7 +117,7 @@ fn flaw(cluster: &Summary, member: &Observed) -> Option<&'static str> {
 /// Fails unless `from` has opened a new connection to every running member.
 fn require_attempts(cluster: &Summary, from: &Observed) -> Result<(), NotChecked> {
     from.answer()?;
-    if !from.is_quorate {
+    if !from.is_quorate() {
         let port = from.peer_port()?;
         let seen = match (&port.error, &port.certificate) {
             (Some(error), _) => format!(", and its peer URL fails from here: {}", safe(error)),
@@ -128,8 +128,8 @@ fn require_attempts(cluster: &Summary, from: &Observed) -> Result<(), NotChecked
         };
         return Err(NotChecked(format!("etcd cannot be asked to open one{seen}")));
     }
-    for to in cluster.answering().iter().filter(|it| it.member.id != from.member.id) {
-        let attempt = to.new_connections.get(&from.member.id);
+    for to in cluster.answering().iter().filter(|it| it.id() != from.id()) {
+        let attempt = to.new_connections.get(&from.id());
         if attempt.ok_or("it has reported no attempt")?.has_timed_out {
             return Err(NotChecked(format!("its attempt to reach {} has timed out", to.name())));
         }
@@ -149,7 +149,7 @@ pub(super) fn force_flag(_: &Summary, member: &Observed) -> Outcome {
 }
 
 pub(super) fn restore_flag(cluster: &Summary) -> Outcome {
-    let members = cluster.select(&|it| it.metrics.number("quorate_restore_flag_set") > Some(0.0));
+    let members = cluster.select(&|it| it.metrics().number("quorate_restore_flag_set") > Some(0.0));
     if members.is_empty() {
         return pass_if_all(cluster, Observed::page);
     }

@@ -76,7 +76,7 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
     if member.compact_revision() == Some(0) {
         remedy = compact_regularly(cluster, remedy);
     }
-    if cluster.answering().iter().all(|it| it.is_quorate && !it.is_quorate_1_0()) {
+    if cluster.answering().iter().all(|it| it.is_quorate()) {
         let step = "To keep history from filling the quota, set --auto-compaction-when-full.";
         remedy = remedy.everywhere(cluster, &format!("{step} {IN_THE_FILE}"), []);
     }
@@ -103,9 +103,9 @@ pub(super) fn compaction(cluster: &Summary) -> Outcome {
     let compacted = (member.number("etcd_debugging_mvcc_compact_revision")? as i64).max(0);
     // The time of the last compaction is lost in a restart.
     let times = ["etcd_debugging_mvcc_db_compaction_last", STARTED];
-    let last = times.iter().filter_map(|name| member.metrics.number(name)).fold(0.0, f64::max);
+    let last = times.iter().filter_map(|name| member.metrics().number(name)).fold(0.0, f64::max);
     let is_recent = cluster.now.as_secs_f64() - last < COMPACTION_SECONDS_MAX;
-    let keys = member.metrics.counters().keys;
+    let keys = member.metrics().counters().keys;
     let obsolete = member.revision().saturating_sub(compacted).saturating_sub(keys);
     let severity = match member.quota_fraction() > HISTORY_QUOTA_WARNING {
         _ if (is_recent && compacted > 0) || obsolete <= keys => return Ok(Passed),
@@ -144,7 +144,7 @@ fn fits_after_shrinking(member: &Observed) -> bool {
 
 /// The running etcd voters, with the leader last.
 fn etcd_voters(cluster: &Summary) -> Vec<&Observed> {
-    let mut all = cluster.select(&|it| it.has_leader() && !it.is_quorate && !it.member.is_learner);
+    let mut all = cluster.select(&|it| it.has_leader() && !it.is_quorate() && !it.is_learner());
     all.sort_by_key(|it| it.is_leader());
     all
 }
@@ -171,8 +171,7 @@ fn shrink_files(cluster: &Summary, mut remedy: Remedy) -> Remedy {
         let commands = voters.iter().map(|it| Action::Defragment.on(cluster, it));
         remedy = remedy.everywhere(cluster, text, commands);
     }
-    for learner in
-        cluster.select(&|it| it.status.is_some() && !it.is_quorate && it.member.is_learner)
+    for learner in cluster.select(&|it| it.status.is_some() && !it.is_quorate() && it.is_learner())
     {
         remedy = remedy.step(&format!(
             "The etcd learner {} rejects \"defrag\". Once its log shows that any compaction has \
@@ -186,8 +185,10 @@ fn shrink_files(cluster: &Summary, mut remedy: Remedy) -> Remedy {
 /// Quorate counts the pages in use against the quota, including the gaps that compactions leave.
 fn pack_pages(cluster: &Summary, remedy: Remedy, text: &str) -> Remedy {
     let members = cluster.select(&|it| {
-        let can_pack = it.is_quorate && !it.is_quorate_1_0() && it.serves_clients();
-        can_pack && it.has_leader() && it.quota_fraction() > QUOTA_WARNING
+        it.is_quorate()
+            && it.serves_clients()
+            && it.has_leader()
+            && it.quota_fraction() > QUOTA_WARNING
     });
     if members.is_empty() {
         return remedy;
@@ -206,7 +207,7 @@ fn sizes(member: &Observed) -> Option<String> {
 fn history(member: &Observed) -> Option<String> {
     let compacted = member.compact_revision()?;
     let (stored, keys) =
-        (member.revision().saturating_sub(compacted), member.metrics.counters().keys);
+        (member.revision().saturating_sub(compacted), member.metrics().counters().keys);
     let never = if compacted == 0 { " It has never been compacted." } else { "" };
     Some(format!("Keys: {keys}. Revisions in the history: {stored}.{never}"))
 }

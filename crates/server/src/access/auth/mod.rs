@@ -22,7 +22,7 @@ mod login;
 mod passwords;
 mod signed;
 
-pub use signed::check_auth_token;
+pub(crate) use signed::check_auth_token;
 
 use std::sync::Arc;
 

@@ -112,7 +112,7 @@ impl Options {
 }
 
 /// Checks the value of `--auth-token`, and the keys that it names, as a starting member does.
-pub fn check_auth_token(value: &str) -> Result<(), String> {
+pub(crate) fn check_auth_token(value: &str) -> Result<(), String> {
     match value.split_once(',').unwrap_or((value, "")) {
         ("jwt", options) => Options::parse(options)
             .and_then(|it| it.read_at_start())

@@ -1,26 +1,11 @@
 //! The metrics of the continuous backup.
 
 use backup::Activity;
-use proto::quorate::v1::BackupState;
 use telemetry::metrics::{Kind, Page};
 
 use super::Service;
 
 impl Service {
-    /// The main facts of the metrics, for `Overview`.
-    pub(crate) fn state(&self) -> BackupState {
-        let status = self.backup.status();
-        let seconds = |unix_ms: u64| (unix_ms / 1000).cast_signed();
-        BackupState {
-            is_uploading: status.is_uploading,
-            lag_ms: status.lag.as_millis().try_into().unwrap_or(i64::MAX),
-            restorable_revision: status.restorable.map_or(0, |newest| newest.revision),
-            failing: status.failing.iter().map(|activity| activity.name().to_owned()).collect(),
-            verified_at: seconds(status.verified_ms),
-            verification_failed_at: seconds(status.verification_failed_ms),
-        }
-    }
-
     /// Adds the metrics to `/metrics`.
     pub(crate) fn show(&self, page: &mut Page) {
         let status = self.backup.status();

@@ -1,6 +1,7 @@
 //! What `overview` keeps between its rounds.
 
-mod next_start;
+pub(crate) mod next_start;
+pub(crate) mod obstacles;
 pub(crate) mod reports;
 mod settings;
 pub(crate) mod trouble;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use config::Config;
 use member::Member;
 use process::tls::Tls;
-use proto::quorate::v1::{NextStart, OverviewResponse};
+use proto::quorate::v1::OverviewResponse;
 use tokio::sync::Mutex;
 
 /// The time for a member to answer on its peer port, and again on its client port.
@@ -38,7 +39,7 @@ pub(crate) struct Overview {
     pub(crate) observer: parking_lot::Mutex<diagnosis::Observer>,
     pub(crate) settings: settings::Settings,
     pub(crate) trouble: trouble::Source,
-    files: Arc<Mutex<next_start::Files>>,
+    start: Arc<Mutex<next_start::Start>>,
     tls: Arc<Tls>,
     /// The client for the members' client ports. It is created when an etcd member needs it.
     metrics_client: OnceLock<peer::Client>,
@@ -51,16 +52,16 @@ impl Overview {
             observer: parking_lot::Mutex::default(),
             settings: settings::Settings::of(config),
             trouble: trouble::Source::new(config),
-            files: next_start::Files::of(config),
+            start: Arc::new(Mutex::new(next_start::Start::of(config))),
             tls,
             metrics_client: OnceLock::new(),
         }
     }
 
-    /// Examines the files of the next start as they are now.
-    pub(crate) async fn next_start(&self, member: Member) -> Option<NextStart> {
-        let (files, tls) = (Arc::clone(&self.files).lock_owned().await, Arc::clone(&self.tls));
-        tokio::task::spawn_blocking(move || files.examine(&tls, &member)).await.ok()?
+    /// Examines the settings and the files of the next start as they are now.
+    pub(crate) async fn next_start(&self, member: Member) -> Option<next_start::Examined> {
+        let start = Arc::clone(&self.start).lock_owned().await;
+        tokio::task::spawn_blocking(move || start.examine(&member)).await.ok()
     }
 
     pub(crate) fn metrics_client(&self) -> Result<&peer::Client, io::Error> {

@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use config::Config;
-use proto::quorate::v1::{MemberState, Trouble};
+use proto::quorate::v1::Trouble;
 use telemetry::metrics::Metrics;
 
 /// Why a client does not get the record.
@@ -47,12 +47,5 @@ impl Source {
     /// Whether the peer port may serve the contents.
     pub(crate) fn is_for_peers(&self, is_auth_enabled: bool) -> bool {
         self.verifies_peers || !(is_auth_enabled || self.verifies_clients)
-    }
-}
-
-/// Replaces the contents of a member's record with the reason.
-pub(crate) fn withhold(state: &mut MemberState, reason: &str) {
-    if let Some(trouble) = state.readings.as_mut().and_then(|it| it.trouble.as_mut()) {
-        *trouble = diagnosis::withheld_trouble(trouble, reason);
     }
 }

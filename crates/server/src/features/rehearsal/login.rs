@@ -15,8 +15,8 @@ use process::tls::Tls;
 use store::auth::{Auth, ROOT};
 
 use super::ledger::{Obstacle, Verdict};
-use super::restart::is_pipe;
 use crate::access::auth::Authenticator;
+use crate::features::overview_state::obstacles::is_pipe;
 
 /// For how long a success stands while its inputs are unchanged. A trial may leave a line in
 /// another member's audit log.

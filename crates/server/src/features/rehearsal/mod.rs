@@ -17,18 +17,16 @@ mod backup;
 mod ledger;
 mod list;
 mod login;
-mod restart;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use config::Config;
-use grpc::blocking;
 use member::Member;
 use parking_lot::Mutex;
 use process::tls::Tls;
-use proto::quorate::v1::HistoryReport;
+use proto::quorate::v1::{HistoryReport, NextStart};
 use store::auth::Auth;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -86,25 +84,28 @@ impl Rehearsal {
         config: Config,
     ) {
         let inputs = || (member.store().members(), member.store().auth().read(Auth::revision));
-        let mut rounds = Rounds {
-            rehearsal: self,
-            member,
-            auth,
-            running: Arc::new(config),
-            list: list::Memory::default(),
-            login: login::Memory::default(),
-        };
-        let mut files_due = Instant::now() + IDLE_INTERVAL;
+        let (mut list, mut login) = (list::Memory::default(), login::Memory::default());
         loop {
             let judged = inputs();
-            rounds.round(&judged.0).await;
+            let members = &judged.0;
+            self.note(Concern::Names, names(members));
+            let rejoin = async {
+                let Some(found) = overview.next_start(member.clone()).await else { return };
+                self.note(Concern::Restart, of_settings(found.settings));
+                self.note(Concern::Files, of_files(found.files));
+                let (verdict, endpoints) = list.rehearse(&found.next, member, members).await;
+                let is_unknown = verdict == Verdict::Unknown;
+                self.note(Concern::List, verdict);
+                if !is_unknown {
+                    let verdict = login.rehearse(&found.next, &self.tls, member, auth, endpoints);
+                    self.note(Concern::Login, verdict.await);
+                }
+            };
+            let backup =
+                async { self.note(Concern::Backup, backup::check(&config, member, members).await) };
+            tokio::join!(rejoin, backup);
             let end = Instant::now();
             self.ended.send_replace(Some(end));
-            if end >= files_due {
-                files_due = end + IDLE_INTERVAL;
-                let found = overview.next_start(member.clone()).await;
-                self.note(Concern::Files, restart::of_files(found));
-            }
             let is_open = self.ledger.lock().is_open();
             let interval = if is_open { RETRY_INTERVAL } else { IDLE_INTERVAL };
             while timeout(CHANGE_INTERVAL, self.asked.notified()).await.is_err()
@@ -120,38 +121,28 @@ impl Rehearsal {
     }
 }
 
-/// What the rounds share.
-struct Rounds<'a> {
-    rehearsal: &'a Rehearsal,
-    member: &'a Member,
-    auth: &'a Authenticator,
-    running: Arc<Config>,
-    list: list::Memory,
-    login: login::Memory,
+fn of_settings(failures: Vec<(&str, String)>) -> Verdict {
+    if failures.is_empty() {
+        return Verdict::Clear;
+    }
+    let (causes, errors): (Vec<_>, Vec<_>) = failures.into_iter().unzip();
+    let remedy =
+        "correct the file or put it back before the member stops; the member's log has the error";
+    Verdict::Blocked(Obstacle {
+        error: errors.join("; "),
+        ..Obstacle::new(causes.join("; "), remedy)
+    })
 }
 
-impl Rounds<'_> {
-    async fn round(&mut self, members: &[store::Member]) {
-        let Self { rehearsal, member, auth, running, list, login } = self;
-        rehearsal.note(Concern::Names, names(members));
-        let given = Arc::clone(running);
-        let Ok((next, verdict)) = blocking(move || restart::rehearse(given)).await else {
-            return;
-        };
-        rehearsal.note(Concern::Restart, verdict);
-        let rejoin = async {
-            let (verdict, endpoints) = list.rehearse(&next, member, members).await;
-            let is_unknown = verdict == Verdict::Unknown;
-            rehearsal.note(Concern::List, verdict);
-            if !is_unknown {
-                let verdict = login.rehearse(&next, &rehearsal.tls, member, auth, endpoints).await;
-                rehearsal.note(Concern::Login, verdict);
-            }
-        };
-        let backup = async {
-            rehearsal.note(Concern::Backup, backup::check(running, member, members).await);
-        };
-        tokio::join!(rejoin, backup);
+fn of_files(found: Option<NextStart>) -> Verdict {
+    match found {
+        None => Verdict::Unknown,
+        Some(found) if found.obstacles.is_empty() => Verdict::Clear,
+        Some(found) => Verdict::Blocked(Obstacle::new(
+            found.obstacles.join(" "),
+            "keep the member running, because it may have the only copy of the data, and follow \
+             the advice of `quorate ctl doctor`",
+        )),
     }
 }
 

@@ -11,7 +11,6 @@
 //! 2. The requests carry no credentials of any caller.
 //! 3. An answer counts only if it names the member that was asked.
 
-mod metrics;
 pub(crate) mod own;
 
 use std::io::ErrorKind;
@@ -20,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use base::MemberId;
 use bytes::Bytes;
+use diagnosis::state::{self, withhold_trouble};
 use discovery::peers::readable;
 use net::Url;
 use net::http1::FullResponse;
@@ -27,7 +27,7 @@ use node::requests::Rejected;
 use peer::client::{CallError, ClientError};
 use platform::clock::since_epoch;
 use prost::Message as _;
-use proto::quorate::v1::{MemberState, NewConnection, OverviewResponse};
+use proto::quorate::v1::{MemberState, NewConnection, OverviewResponse, Readings};
 
 use crate::features::overview_state::{ANSWER_TIMEOUT, Round, trouble};
 use crate::requests::api::Api;
@@ -68,7 +68,7 @@ pub(crate) async fn members(api: &Arc<Api>, is_root: bool) -> Result<OverviewRes
         let header = Some(api.header());
         let mut for_root = OverviewResponse { header, members, ..OverviewResponse::default() };
         let mut for_others = for_root.clone();
-        for_others.members.iter_mut().for_each(|it| trouble::withhold(it, trouble::NEEDS_ROOT));
+        for_others.members.iter_mut().for_each(|it| withhold_trouble(it, trouble::NEEDS_ROOT));
         for overview in [&mut for_root, &mut for_others] {
             api.overview.observer.lock().complete(overview, now);
         }
@@ -165,7 +165,7 @@ async fn ask_peer(api: &Api, member: &store::Member) -> MemberState {
 /// Adds the member's time, from its response to a request of the time `sent`.
 fn with_clock(mut state: MemberState, response: &FullResponse, sent: Duration) -> MemberState {
     if let Some(readings) = &mut state.readings {
-        readings.clock = diagnosis::clock_offset(response.header("date"), sent, since_epoch());
+        readings.clock = state::clock_offset(response.header("date"), sent, since_epoch());
     }
     state
 }
@@ -185,22 +185,28 @@ async fn ask_metrics(api: &Api, member: &store::Member) -> Result<MemberState, N
     for (url, within) in attempts(&member.client_urls) {
         let sent = since_epoch();
         failure = match client.metrics(&url, within).await {
-            Ok(response) => {
-                let (cluster, leader) = (api.member.cluster_id(), api.member.status().leader);
-                match metrics::state(
-                    &String::from_utf8_lossy(&response.body),
-                    cluster,
-                    member.id,
-                    leader,
-                ) {
-                    Some(state) => return Ok(with_clock(state, &response, sent)),
-                    None => NoMetrics::OtherServer(url),
-                }
-            }
+            Ok(response) => match read_metrics(&response.body, api, member.id) {
+                Some(state) => return Ok(with_clock(state, &response, sent)),
+                None => NoMetrics::OtherServer(url),
+            },
             Err(error) => NoMetrics::Request(url, Box::new(error)),
         };
     }
     Err(failure)
+}
+
+/// Returns `None` unless these are the metrics of member `id`. They tell only whether a follower
+/// has a leader, so that leader is assumed to be this member's.
+fn read_metrics(body: &[u8], api: &Api, id: MemberId) -> Option<MemberState> {
+    let metrics = String::from_utf8_lossy(body).into_owned();
+    let mut state = state::of(Readings { metrics, ..Readings::default() });
+    let (status, leader) = (state.status.as_mut()?, api.member.status().leader);
+    status.header.as_mut().filter(|it| it.member_id == id.get())?.cluster_id =
+        api.member.cluster_id().get();
+    if status.leader == 0 && status.errors.is_empty() && leader != id {
+        status.leader = leader.get();
+    }
+    Some(state)
 }
 
 /// The URLs to try in turn, each with its timeout.
@@ -222,5 +228,34 @@ fn describe(url: &Url, error: &ClientError) -> String {
             format!("{url}: tls: the peer has closed the connection")
         }
         error => format!("{url}: {error}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::with_member;
+
+    const FOLLOWER: &str = "# HELP etcd_server_id The ID.\n\
+        etcd_server_id{server_id=\"a\"} 1\n\
+        etcd_server_version{server_version=\"3.5.21\"} 1\n\
+        etcd_server_has_leader 1\n\
+        etcd_server_quota_backend_bytes 2.147483648e+09\n\
+        etcd_disk_wal_fsync_duration_seconds_sum 0.25\n";
+
+    #[tokio::test]
+    async fn only_the_metrics_of_the_asked_member_count() {
+        with_member(<_>::default(), async |api| {
+            let read = |text: &str, id| read_metrics(text.as_bytes(), &api, MemberId(id));
+            let follower = read(FOLLOWER, 10).unwrap();
+            let status = follower.status.unwrap();
+            assert_eq!((&*status.version, status.db_size_quota), ("3.5.21", 1 << 31));
+            assert_eq!(status.leader, api.member.status().leader.get());
+            assert_eq!(follower.counters.unwrap().wal_sync_us, 250_000);
+            let cut_off = read(&FOLLOWER.replace("has_leader 1", "has_leader 0"), 10);
+            assert_eq!(cut_off.unwrap().status.unwrap().leader, 0);
+            assert_eq!((read(FOLLOWER, 11), read("<html>", 10)), (None, None));
+        })
+        .await;
     }
 }

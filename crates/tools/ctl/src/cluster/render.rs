@@ -25,8 +25,8 @@ pub(crate) fn table(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoc
     }
     // The findings repeat some of these lines, but scripts search for them in this form.
     for probed in &summary.members {
-        let id = probed.member.id;
-        lines.extend(probed.error.as_ref().map(|error| format!("Member {id:x}: {}", safe(error))));
+        let id = probed.id();
+        lines.extend(probed.error().map(|error| format!("Member {id:x}: {}", safe(error))));
     }
     for (id, alarm) in &summary.alarms {
         lines.push(format!("Alarm {} was raised by member {id:x}.", safe(alarm)));
@@ -62,7 +62,7 @@ pub(crate) fn report(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invo
 }
 
 fn disk(probed: &Observed) -> Option<Latency> {
-    metrics::disk_latency(&probed.metrics, &probed.earlier)
+    metrics::disk_latency(probed.metrics(), probed.earlier())
 }
 
 fn backup(summary: &Summary) -> Option<Backup> {
@@ -76,8 +76,8 @@ fn row(summary: &Summary, probed: &Observed) -> Vec<String> {
         format!("{mark}{:.2} ms", latency.time.as_secs_f64() * 1e3)
     };
     vec![
-        inert(&safe(&probed.member.name)),
-        format!("{:x}", probed.member.id),
+        inert(&safe(&probed.member().name)),
+        format!("{:x}", probed.id()),
         summary.role(probed).to_owned(),
         summary.condition(probed).name().to_owned(),
         known(probed.status.as_ref().map(|status| safe(&status.version))),
@@ -130,17 +130,17 @@ pub(crate) fn json(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoca
     let space = |(name, free): &(String, u64)| json!({ "directory": name, "freeBytes": free });
     let member = |probed: &Observed| {
         json!({
-            "id": hex(probed.member.id),
-            "name": probed.member.name,
+            "id": hex(probed.id()),
+            "name": probed.member().name,
             "role": summary.role(probed),
             "state": summary.condition(probed).name(),
             "version": probed.status.as_ref().map(|status| &status.version),
             "priority": probed.priority(),
             "lag": summary.lag(probed),
             "disk": disk(probed).map(latency),
-            "lowSpace": metrics::low_space(&probed.metrics).iter().map(space).collect::<Value>(),
+            "lowSpace": metrics::low_space(probed.metrics()).iter().map(space).collect::<Value>(),
             "network": summary.network(probed).map(latency),
-            "error": probed.error,
+            "error": probed.error(),
         })
     };
     let alarm = |(id, alarm): &(u64, String)| json!({ "member": hex(*id), "alarm": alarm });
@@ -184,13 +184,13 @@ mod tests {
             raft_applied_index: applied,
             ..pb::StatusResponse::default()
         };
-        Observed {
-            member: pb::Member { id, name, client_ur_ls, ..pb::Member::default() },
-            status: Some(status),
-            is_tested: true,
-            confirmed: Some(Vec::new()),
-            ..Observed::default()
-        }
+        let mut it = Observed::of(pb::Member { id, name, client_ur_ls, ..pb::Member::default() });
+        it.status = Some(status);
+        Observed { is_tested: true, confirmed: Some(Vec::new()), ..it }
+    }
+
+    fn metrics(member: &mut Observed) -> &mut String {
+        &mut member.readings.get_or_insert_default().metrics
     }
 
     #[test]
@@ -198,15 +198,16 @@ mod tests {
         let mut members: Vec<_> = (1..=6).map(|id| voter(id, (2, 8), 100)).collect();
         let trip = |(to, time)| format!("quorate_peer_round_trip_seconds{{To=\"{to}\"}} {time}\n");
         members[0] = Observed { confirmed: None, ..voter(1, (1, 7), 60) };
-        members[0].error = Some("a linearizable read failed".to_owned());
+        members[0].error = "a linearizable read failed".to_owned();
         members[0].status.as_mut().unwrap().errors = vec!["memberID:1 alarm:CORRUPT".to_owned()];
         members[5].status.as_mut().unwrap().errors = vec!["memberID:3  alarm:NOSPACE ".to_owned()];
-        members[1].metrics.0 = [(1, 0.9), (3, 0.002), (6, 0.001), (99, 0.001)].map(trip).concat();
+        *metrics(&mut members[1]) =
+            [(1, 0.9), (3, 0.002), (6, 0.001), (99, 0.001)].map(trip).concat();
         let sync = "etcd_disk_wal_fsync_duration_seconds";
-        members[2].metrics.0 = format!("{sync}_sum 0.012\n{sync}_count 1\n");
-        members[3].member.name = "a\n\u{1b}[2J".to_owned();
+        *metrics(&mut members[2]) = format!("{sync}_sum 0.012\n{sync}_count 1\n");
+        members[3].member.as_mut().unwrap().name = "a\n\u{1b}[2J".to_owned();
         members[4] = Observed::default();
-        (members[5].member.is_learner, members[5].is_tested) = (true, false);
+        (members[5].member.as_mut().unwrap().is_learner, members[5].is_tested) = (true, false);
         expect![[r#"
             ┌──────────────┬────┬──────────┬─────────────┬─────────┬──────────┬─────┬───────────┬─────────┐
             │     NAME     │ ID │   ROLE   │    STATE    │ VERSION │ PRIORITY │ LAG │   DISK    │ NETWORK │
@@ -243,9 +244,10 @@ mod tests {
     fn a_leader_that_serves_no_read_is_no_quorum() {
         let space =
             |name, bytes| format!("quorate_disk_{name}_bytes{{directory=\"wal\"}} {bytes}\n");
-        let metrics = metrics::Page(space("free", 4096) + &space("needed", 9000));
-        let alone = Observed { confirmed: None, metrics, ..voter(1, (1, 7), 60) };
-        let down = Observed { status: None, confirmed: None, ..voter(2, (1, 7), 0) };
+        let mut alone = Observed { confirmed: None, ..voter(1, (1, 7), 60) };
+        *metrics(&mut alone) = space("free", 4096) + &space("needed", 9000);
+        let mut down = Observed { confirmed: None, ..voter(2, (1, 7), 0) };
+        down.status = None;
         expect![[r#"
             {"alarms":[],"backup":null,"checks":[],"findings":[],"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"lowSpace":[{"directory":"wal","freeBytes":4096}],"name":"m1","network":null,"priority":"0","role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"lowSpace":[],"name":"m2","network":null,"priority":null,"role":"voter","state":"unreachable","version":null}],"unchecked":[],"voters":2}
         "#]].assert_eq(&json(&summary(vec![alone, down]), &Diagnosis::default(), &Invocation::default()));

@@ -50,8 +50,8 @@ impl Member {
     fn of(probed: &Observed, leaving: &[String]) -> Self {
         let status = probed.status.as_ref().filter(|_| probed.is_healthy_voter());
         Self {
-            is_leaving: is_named(&probed.member, leaving),
-            is_learner: probed.member.is_learner,
+            is_leaving: is_named(probed.member(), leaving),
+            is_learner: probed.is_learner(),
             is_leader: status.is_some() && probed.is_leader(),
             priority: probed.priority().map_or(Some(0), |text| text.parse().ok()),
             committed: status.map(|status| status.raft_index),
@@ -115,12 +115,12 @@ async fn advance(
     matched.extend(leaving.iter().filter(is_listed).cloned());
 
     let mut probed = probe::all(settings, listed).await;
-    probed.sort_by_key(|it| it.member.id);
+    probed.sort_by_key(|it| it.id());
     let mut current = probed.iter().filter_map(|it| it.confirmed.as_ref());
     if current.any(|list| !has_same_members(list, &probed)) {
         return Err(Obstacle::Temporary("the list of members is changing".to_owned()));
     }
-    let staying = || probed.iter().filter(|it| !is_named(&it.member, leaving));
+    let staying = || probed.iter().filter(|it| !is_named(it.member(), leaving));
     let healthy = staying().filter(|it| it.is_healthy_voter());
     let endpoints: Vec<_> = healthy.filter_map(|it| it.endpoint.clone()).collect();
     if !endpoints.is_empty() {
@@ -131,7 +131,7 @@ async fn advance(
         Ok(None) => Ok(None),
         Ok(Some(step)) => take(settings, &probed, step).await.map(Some),
         Err(Obstacle::Temporary(reason)) => {
-            let failed = staying().filter(|it| !it.is_healthy_voter() && !it.member.is_learner);
+            let failed = staying().filter(|it| !it.is_healthy_voter() && !it.is_learner());
             let failed: Vec<_> = failed.map(describe).collect();
             Err(Obstacle::Temporary(format!("{reason}: {}", failed.join(", "))))
         }
@@ -142,8 +142,8 @@ async fn advance(
 /// Names a member that is not healthy, with the cause.
 fn describe(probed: &Observed) -> String {
     let state = if probed.status.is_some() { "no leader" } else { "unstarted" };
-    let cause = probed.error.as_deref().unwrap_or(state);
-    format!("{:x} {:?} ({cause})", probed.member.id, probed.member.name)
+    let cause = probed.error().unwrap_or(state);
+    format!("{:x} {:?} ({cause})", probed.id(), probed.member().name)
 }
 
 /// Makes one change, and describes it if it was a removal.
@@ -151,15 +151,15 @@ async fn take(settings: &Settings, probed: &[Observed], step: Step) -> Result<St
     match step {
         Step::MoveLeader { from, to } => {
             let client = unattended::connect(settings, probed[from].endpoint.as_slice()).await?;
-            let request = pb::MoveLeaderRequest { target_id: probed[to].member.id };
+            let request = pb::MoveLeaderRequest { target_id: probed[to].id() };
             client.send(&rpc::maintenance::MOVE_LEADER, &request).await?;
             // This counts as a retry, so that `--wait` ends the command if leadership returns.
-            let (from, to) = (&probed[from].member.name, &probed[to].member.name);
+            let (from, to) = (&probed[from].member().name, &probed[to].member().name);
             Err(Obstacle::Temporary(format!("leadership is moving from {from:?} to {to:?}")))
         }
         Step::Remove { member, through } => {
             let client = unattended::connect(settings, probed[through].endpoint.as_slice()).await?;
-            let pb::Member { id, name, .. } = &probed[member].member;
+            let pb::Member { id, name, .. } = probed[member].member();
             client.send(&rpc::cluster::MEMBER_REMOVE, &pb::MemberRemoveRequest { id: *id }).await?;
             Ok(format!("Member {id:x} {name:?} removed\n"))
         }

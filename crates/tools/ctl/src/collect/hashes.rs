@@ -71,7 +71,7 @@ async fn ask_member(
         return Err("a learner serves no hash".into());
     }
     member.confirmed.as_ref().ok_or("it is not healthy")?;
-    let asked = ask(settings, member.endpoint.as_slice(), member.member.id, revision, is_retry);
+    let asked = ask(settings, member.endpoint.as_slice(), member.id(), revision, is_retry);
     let answer = timeout_at(deadline, asked).await.map_err(|_| TOO_SLOW)?;
     answer.map_err(|failure| NotChecked(safe(failure.reason())))
 }

@@ -5,12 +5,14 @@
 use std::io;
 use std::time::Duration;
 
-use diagnosis::metrics::{self, Page};
+use diagnosis::Observed;
+use diagnosis::state::{self, answering_id};
+use futures_util::future::select_ok;
 use net::http1::{self, Connection, FullResponse};
 use platform::clock::since_epoch;
 use proto::quorate::v1::{MemberState, OverviewRequest, Readings, Setting};
 use rpc::{Target, TlsOptions};
-use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::certificates;
 use crate::client::Client;
@@ -19,71 +21,57 @@ use crate::global::Settings;
 /// The size limit of the response.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
-/// What one request for the metrics has shown of a member.
-#[derive(Debug)]
-pub(super) struct MemberMetrics {
-    /// The ID of the member that has answered.
-    pub(super) id: u64,
-    /// The selected metrics, the member's clock and its certificate.
-    pub(super) readings: Readings,
+/// The state of the member whose metrics the endpoint serves within `time_max`.
+pub(super) async fn fetch(
+    tls: &TlsOptions,
+    endpoint: &str,
+    time_max: Duration,
+) -> Option<MemberState> {
+    let all = timeout(time_max, fetch_all(tls, endpoint)).await.ok()?.ok()?;
+    Some(state::of(all)).filter(|it| it.status.is_some())
 }
 
-impl MemberMetrics {
-    /// `None` if the endpoint does not serve a member's metrics within `time_max`.
-    pub(super) async fn fetch(
-        tls: &TlsOptions,
-        endpoint: &str,
-        time_max: Duration,
-    ) -> Option<Self> {
-        let all = tokio::time::timeout(time_max, fetch_all(tls, endpoint)).await.ok()?.ok()?;
-        let page = metrics::select(&all.metrics);
-        Some(Self { id: metrics::member_id(&page)?, readings: Readings { metrics: page.0, ..all } })
-    }
-
-    /// The metrics of member `id`, from its `endpoint` or from one of `--metrics-endpoints`.
-    pub(super) async fn find(
-        settings: &Settings,
-        endpoint: &str,
-        id: u64,
-        time_max: Duration,
-    ) -> Option<Self> {
-        let mut tasks = JoinSet::new();
-        for url in settings.metrics_endpoints.iter().cloned().chain([endpoint.to_owned()]) {
-            let tls = settings.tls.clone();
-            tasks.spawn_local(async move { Self::fetch(&tls, &url, time_max).await });
-        }
-        while let Some(result) = tasks.join_next().await {
-            if let Some(found) = result.ok().flatten().filter(|it| it.id == id) {
-                return Some(found);
-            }
-        }
-        None
-    }
-
-    /// The readings that a Quorate member also serves over gRPC, after a login.
-    pub(super) async fn from_overview(client: &Client, time_max: Duration) -> Option<Self> {
-        let overview = client.send(&rpc::explorer::OVERVIEW, &OverviewRequest {});
-        let overview = tokio::time::timeout(time_max, overview).await.ok()?.ok()?;
-        let id = overview.header?.member_id;
-        let own = overview.members.into_iter().find(|it| is_state_of(it, id))?;
-        // The overview has no offset from this machine's clock.
-        Some(Self { id, readings: Readings { clock: None, ..own.readings? } })
-    }
-
-    /// The selected metrics.
-    pub(super) fn page(&self) -> Page {
-        Page(self.readings.metrics.clone())
-    }
-
-    /// Whether the member knows a leader.
-    pub(super) fn has_leader(&self) -> bool {
-        self.page().number("etcd_server_has_leader") > Some(0.0)
-    }
+/// The state of member `id`, from the metrics at its `endpoint` or one of `--metrics-endpoints`.
+pub(super) async fn find(
+    settings: &Settings,
+    endpoint: &str,
+    id: u64,
+    time_max: Duration,
+) -> Option<MemberState> {
+    let urls = settings.metrics_endpoints.iter().map(String::as_str).chain([endpoint]);
+    let own = async |url| {
+        fetch(&settings.tls, url, time_max)
+            .await
+            .filter(|it| answering_id(it) == Some(id))
+            .ok_or(())
+    };
+    Some(select_ok(urls.map(|url| Box::pin(own(url)))).await.ok()?.0)
 }
 
-/// Goes by the status, because a member that has not joined yet is in no member list.
-pub(super) fn is_state_of(state: &MemberState, id: u64) -> bool {
-    state.status.as_ref().and_then(|it| it.header).is_some_and(|it| it.member_id == id)
+/// The states that a Quorate member serves over gRPC, after a login: its own, and what it has
+/// learned on the peer ports of the others.
+pub(super) async fn overview(client: &Client) -> Option<(MemberState, Vec<MemberState>)> {
+    let overview = client.send(&rpc::explorer::OVERVIEW, &OverviewRequest {}).await.ok()?;
+    let (id, mut all) = (overview.header?.member_id, overview.members);
+    let mut own = all.swap_remove(all.iter().position(|it| answering_id(it) == Some(id))?);
+    // The overview has no offset from this machine's clock.
+    own.readings.as_mut()?.clock = None;
+    Some((own, all))
+}
+
+/// The member's own state in its [`overview`], if that arrives within `time_max`.
+pub(super) async fn from_overview(client: &Client, time_max: Duration) -> Option<MemberState> {
+    Some(timeout(time_max, overview(client)).await.ok()??.0)
+}
+
+/// Whether the member at `endpoint` knows a leader. `None` if it serves no metrics in time.
+pub(super) async fn has_leader(
+    tls: &TlsOptions,
+    endpoint: &str,
+    time_max: Duration,
+) -> Option<bool> {
+    let state = fetch(tls, endpoint, time_max).await?;
+    Some(Observed { state, ..Observed::default() }.has_leader())
 }
 
 /// The target for HTTP/1.1 requests to an endpoint.
@@ -117,7 +105,7 @@ pub(crate) async fn fetch_all(tls: &TlsOptions, endpoint: &str) -> io::Result<Re
     let sent = since_epoch();
     let (response, certificate_expires_at) = get(tls, endpoint, "/metrics").await?;
     Ok(Readings {
-        clock: diagnosis::clock_offset(response.header("date"), sent, since_epoch()),
+        clock: state::clock_offset(response.header("date"), sent, since_epoch()),
         metrics: response.text(),
         certificate_expires_at,
         endpoint: endpoint.to_owned(),

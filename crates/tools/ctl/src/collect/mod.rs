@@ -115,7 +115,7 @@ pub(crate) async fn survey_or_endpoints(settings: &Settings) -> Summary {
     };
     let mut members = given.join_all().await;
     let mut seen = BTreeSet::new();
-    members.retain(|it| it.status.is_none() || seen.insert(it.member.id));
+    members.retain(|it| it.status.is_none() || seen.insert(it.id()));
     let certificates = certificates::own(&settings.tls);
     Summary::of(
         members,

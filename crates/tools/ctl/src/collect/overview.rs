@@ -4,16 +4,14 @@
 
 use std::time::Duration;
 
-use diagnosis::backup::Reported;
+use diagnosis::state::{merge, trouble};
 use diagnosis::{Observed, Silence};
 use futures_util::future::join_all;
-use proto::quorate::v1::{MemberState, Readings};
+use proto::quorate::v1::MemberState;
 use rpc::Credentials;
 
-use super::metrics::MemberMetrics;
 use super::probe::Depth;
-use super::records::{self, Report};
-use super::{Collector, lists};
+use super::{Collector, lists, metrics, records};
 use crate::global::Settings;
 
 /// The longest wait for one answer, so that the page gets the other members before it gives up.
@@ -23,10 +21,10 @@ impl Collector {
     /// Asks the members whose states are incomplete. `token` replaces the flags' login.
     pub async fn complete(&self, states: &mut [MemberState], token: Option<String>) {
         // A peer port may withhold the record of trouble from a caller who may read it.
-        let may_read_trouble = states.iter().any(has_trouble);
+        let may_read_trouble = states.iter().any(|it| trouble(it).is_some());
         let is_incomplete = |it: &MemberState| {
             let lacks_trouble =
-                may_read_trouble && !it.quorate_version.is_empty() && !has_trouble(it);
+                may_read_trouble && !it.quorate_version.is_empty() && trouble(it).is_none();
             it.status.is_none() || it.readings.is_none() || lacks_trouble
         };
         if !states.iter().any(is_incomplete) {
@@ -49,10 +47,8 @@ impl Collector {
             if let Some(given) = given.clone().filter(|_| is_direct) {
                 member.client_ur_ls = vec![given];
             }
-            let (mut probed, report) =
-                records::examine(&settings, member, given, Depth::Glance).await;
-            probed.clock.take_if(|_| has_other_clock);
-            add(state, probed, report.unwrap_or_default());
+            let (probed, _) = records::examine(&settings, member, given, Depth::Glance).await;
+            add(state, probed, has_other_clock);
         };
         join_all(states.iter_mut().filter(|it| is_incomplete(it)).map(complete)).await;
     }
@@ -60,9 +56,9 @@ impl Collector {
     /// Says for each given endpoint whether it has a leader. This needs no login.
     pub async fn describe_leaders(&self) -> String {
         let (tls, time_max) = (&self.0.tls, self.answer_time());
-        let describe = async |url: &String| match MemberMetrics::fetch(tls, url, time_max).await {
-            Some(metrics) if metrics.has_leader() => format!("{url} has a leader"),
-            Some(_) => format!("{url} has no leader"),
+        let describe = async |url: &String| match metrics::has_leader(tls, url, time_max).await {
+            Some(true) => format!("{url} has a leader"),
+            Some(false) => format!("{url} has no leader"),
             None => format!("{url} does not answer"),
         };
         join_all(self.0.endpoints.iter().map(describe)).await.join(", ")
@@ -74,33 +70,19 @@ impl Collector {
     }
 }
 
-fn has_trouble(state: &MemberState) -> bool {
-    let trouble = state.readings.as_ref().and_then(|it| it.trouble.as_ref());
-    trouble.is_some_and(|it| it.withheld.is_empty())
-}
-
-fn add(state: &mut MemberState, probed: Observed, report: Report) {
-    let found = report.readings(&probed);
-    if let Some(known) = &mut state.readings {
-        known.trouble = found.trouble.or(known.trouble.take());
-    } else if !found.metrics.is_empty() {
-        let endpoint = probed.endpoint.clone().unwrap_or_default();
-        state.readings = Some(Readings { endpoint, ..found });
-        state.counters = Some(probed.metrics.counters());
-        state.backup = Reported::from_metrics(&probed.metrics).map(Reported::into_state);
-        state.diverged.clone_from(&probed.diverged);
-        if probed.is_quorate && state.quorate_version.is_empty() {
-            let reported = Some(report.quorate_version).filter(|it| !it.is_empty());
-            state.quorate_version = reported.unwrap_or_else(|| "unknown".to_owned());
-        }
-    }
-    let error = match (probed.silence(), probed.error.unwrap_or_default()) {
-        (None | Some(Silence::Waiting | Silence::OtherServer), error) => error,
-        (Some(_), error) => format!("cannot connect to {error}"),
-    };
-    state.is_reachable |= probed.status.is_some() || Collector::is_denial(&error);
+fn add(state: &mut MemberState, mut probed: Observed, has_other_clock: bool) {
     // A member's error about the peer port says more than one about a URL behind a tunnel.
     if state.status.is_none() && (probed.status.is_some() || state.error.is_empty()) {
-        (state.status, state.error) = (probed.status, error);
+        state.error = match probed.silence() {
+            None | Some(Silence::Waiting | Silence::OtherServer) => probed.error.clone(),
+            Some(_) => format!("cannot connect to {}", probed.error),
+        };
     }
+    probed.is_reachable = probed.status.is_some() || Collector::is_denial(&probed.error);
+    probed.readings.take_if(|it| it.metrics.is_empty());
+    if let Some(readings) = &mut probed.state.readings {
+        readings.endpoint = probed.endpoint.unwrap_or_default();
+        readings.clock.take_if(|_| has_other_clock);
+    }
+    merge(state, probed.state);
 }

@@ -12,10 +12,10 @@ use crate::global::Settings;
 /// Also returns when the port's certificate expires, or 0.
 pub(crate) async fn examine(settings: &Settings, member: &Observed) -> Option<(PeerPort, i64)> {
     let configured = member.unregistered_peer_urls();
-    if member.is_quorate && configured.is_none() {
+    if member.is_quorate() && configured.is_none() {
         return None;
     }
-    let url = member.member.peer_ur_ls.first()?;
+    let url = member.member().peer_ur_ls.first()?;
     let (registered, moved) = tokio::join!(handshake(settings, url), async {
         handshake(settings, configured.as_ref()?.split(',').next()?).await.ok()
     });

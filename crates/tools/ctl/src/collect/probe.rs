@@ -7,16 +7,17 @@
 use std::time::Duration;
 
 use diagnosis::Observed;
-use diagnosis::metrics::{self, Page};
+use diagnosis::metrics::{Page, has_replica_flag};
+use diagnosis::state::{answering_id, merge};
 use futures_util::future::join_all;
 use proto::etcdserverpb as pb;
+use proto::quorate::v1::MemberState;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::certificates;
-use super::metrics::MemberMetrics;
 use super::strangers::has_same_log;
 use super::timeouts::check_connection;
+use super::{certificates, metrics};
 use crate::alarm;
 use crate::client::{Client, RequestError};
 use crate::global::Settings;
@@ -41,7 +42,7 @@ pub(super) enum Depth {
 
 /// Whether `list` has exactly the members that were probed.
 pub(crate) fn has_same_members(list: &[pb::Member], probed: &[Observed]) -> bool {
-    list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
+    list.len() == probed.len() && probed.iter().all(|it| list.contains(it.member()))
 }
 
 /// Probes all members concurrently.
@@ -68,7 +69,7 @@ pub(super) async fn probe(
         has_same_log(settings, &best, &client).await
     });
     match compared.await {
-        Ok(Ok(false)) => probe_at(settings, best.member, vec![given], depth).await,
+        Ok(Ok(false)) => probe_at(settings, best.member().clone(), vec![given], depth).await,
         _ => best,
     }
 }
@@ -83,18 +84,19 @@ async fn probe_at(
     for endpoint in endpoints.into_iter().take(ENDPOINTS_MAX) {
         let (settings, member) = (settings.clone(), member.clone());
         tasks.spawn_local(async move {
-            let mut probed = Observed { member, ..Observed::default() };
+            let mut probed = Observed::of(member);
             let asked = ask(&settings, &endpoint, depth, &mut probed).await;
-            probed.error = asked.err().map(|reason| format!("{endpoint}: {reason}"));
+            probed.error =
+                asked.err().map(|reason| format!("{endpoint}: {reason}")).unwrap_or_default();
             probed.endpoint = probed.status.is_some().then_some(endpoint);
             probed
         });
     }
     let rank = |it: &Observed| {
-        let is_advertised = it.endpoint.iter().any(|url| it.member.client_ur_ls.contains(url));
-        (it.status.is_some() && it.error.is_none(), it.status.is_some(), is_advertised)
+        let is_advertised = it.endpoint.iter().any(|url| it.member().client_ur_ls.contains(url));
+        (it.status.is_some() && it.error.is_empty(), it.status.is_some(), is_advertised)
     };
-    let mut best = Observed { member, ..Observed::default() };
+    let mut best = Observed::of(member);
     while let Some(Ok(probed)) = tasks.join_next().await {
         if rank(&probed) == (true, true, true) {
             return probed;
@@ -108,36 +110,37 @@ async fn probe_at(
 
 /// Reads the metrics of an endpoint twice, which needs neither a login nor the member list.
 pub(super) async fn without_login(settings: Settings, endpoint: String) -> Observed {
-    let mut probed = Observed::default();
-    probed.member.name.clone_from(&endpoint);
-    probed.member.client_ur_ls.push(endpoint.clone());
+    let (name, client_ur_ls) = (endpoint.clone(), vec![endpoint.clone()]);
+    let mut probed = Observed::of(pb::Member { name, client_ur_ls, ..pb::Member::default() });
     if let Err(reason) = connect(&settings, &endpoint, &mut probed).await {
-        return Observed { error: Some(reason), ..probed };
+        probed.error = reason;
+        return probed;
     }
     let time_max = settings.command_timeout / 2;
-    let fetch = async || match MemberMetrics::fetch(&settings.tls, &endpoint, time_max).await {
+    let fetch = async || match metrics::fetch(&settings.tls, &endpoint, time_max).await {
         // A local socket serves no HTTP.
         None if endpoint.starts_with("unix:") => {
             let client = Client::begin(&settings, std::slice::from_ref(&endpoint), None).ok()?;
-            MemberMetrics::from_overview(&client, time_max).await
+            metrics::from_overview(&client, time_max).await
         }
         fetched => fetched,
     };
     let deadline = Instant::now() + time_max;
     if let Some(first) = fetch().await {
         sleep(SAMPLE_INTERVAL).await;
-        probed.member.id = first.id;
+        let member = probed.member.get_or_insert_default();
+        member.id = answering_id(&first).unwrap_or_default();
+        member.is_learner = first.status.as_ref().is_some_and(|it| it.is_learner);
         add_metrics(&mut probed, first, fetch().await);
-        probed.member.is_learner = probed.status.as_ref().is_some_and(|it| it.is_learner);
     } else if Instant::now() >= deadline {
         probed.is_silent = true;
-        probed.error = Some("The request for its metrics has timed out.".to_owned());
+        probed.error = "The request for its metrics has timed out.".to_owned();
     } else {
         let hint = "It accepts connections, but its metrics cannot be read. With TLS, check \
                     https://, --cert and --key. If it has a separate HTTP port, set \
                     --metrics-endpoints.";
         let rejection = certificates::rejection(&settings, &endpoint).await;
-        probed.error = Some(rejection.unwrap_or_else(|| hint.to_owned()));
+        probed.error = rejection.unwrap_or_else(|| hint.to_owned());
     }
     probed
 }
@@ -163,12 +166,12 @@ async fn ask(
     depth: Depth,
     probed: &mut Observed,
 ) -> Result<(), String> {
-    let (id, time_max) = (probed.member.id, settings.command_timeout);
+    let (id, time_max) = (probed.id(), settings.command_timeout);
     let deadline = Instant::now() + time_max;
     connect(settings, endpoint, probed).await?;
     let client = Client::begin(settings, &[endpoint.to_owned()], None)
         .map_err(|failure| failure.reason().to_owned())?;
-    let mut first = MemberMetrics::find(settings, endpoint, id, time_max / 2).await;
+    let mut first = metrics::find(settings, endpoint, id, time_max / 2).await;
     let has_timed_out = Instant::now() + time_max / 2 >= deadline;
     if first.is_none()
         && !has_timed_out
@@ -176,10 +179,11 @@ async fn ask(
     {
         return Err(reason);
     }
-    let metrics_url = first.as_ref().map(|it| it.readings.endpoint.clone());
+    let readings = first.as_ref().and_then(|it| it.readings.as_ref());
+    let metrics_url = readings.map(|it| it.endpoint.clone());
     let mut sampled = Instant::now() + SAMPLE_INTERVAL;
-    let serves_clients = !probed.member.is_learner
-        || first.as_ref().is_some_and(|it| metrics::has_replica_flag(&it.page()));
+    let serves_clients =
+        !probed.is_learner() || readings.is_some_and(|it| has_replica_flag(Page(&it.metrics)));
     probed.is_tested = serves_clients && depth == Depth::Test;
     let mut alarms = Vec::new();
     let tested = test(&client, deadline, probed, &mut alarms).await;
@@ -189,7 +193,8 @@ async fn ask(
             return tested;
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        first = MemberMetrics::from_overview(&client, left).await.filter(|it| it.id == id);
+        first =
+            metrics::from_overview(&client, left).await.filter(|it| answering_id(it) == Some(id));
         sampled = Instant::now() + SAMPLE_INTERVAL;
     }
     if depth == Depth::Glance {
@@ -208,8 +213,8 @@ async fn ask(
     let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {});
     let second = async {
         match &metrics_url {
-            Some(url) => MemberMetrics::fetch(&settings.tls, url, time_max / 4).await,
-            None if first.is_some() => MemberMetrics::from_overview(&client, time_max / 4).await,
+            Some(url) => metrics::fetch(&settings.tls, url, time_max / 4).await,
+            None if first.is_some() => metrics::from_overview(&client, time_max / 4).await,
             None => None,
         }
     };
@@ -234,15 +239,13 @@ async fn ask(
     if !serves_clients && probed.status.is_some() { Ok(()) } else { tested }
 }
 
-fn add_metrics(probed: &mut Observed, first: MemberMetrics, second: Option<MemberMetrics>) {
-    match second.filter(|it| it.id == first.id) {
-        Some(second) => probed.add_readings(second.readings, first.page()),
-        None => probed.add_readings(first.readings, Page::default()),
-    }
-    // With authentication, the status needs a login, which fails without a leader.
-    if probed.status.is_none() {
-        probed.status = metrics::status(&probed.metrics);
-    }
+/// The metrics also stand in for the status, which needs a login and therefore a leader.
+fn add_metrics(probed: &mut Observed, first: MemberState, second: Option<MemberState>) {
+    let Some(second) = second.filter(|it| answering_id(it) == answering_id(&first)) else {
+        return merge(probed, first);
+    };
+    probed.earlier = first.readings.unwrap_or_default().metrics;
+    merge(probed, second);
 }
 
 /// Asks for the member's status and, if it is to be tested and has a leader, checks its health.
@@ -258,7 +261,7 @@ async fn test(
         step = "cannot read the status";
         let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await?;
         let id = status.header.unwrap_or_default().member_id;
-        if id != probed.member.id {
+        if id != probed.id() {
             // This happens behind a load balancer.
             return Ok(Err(format!("member {id:x} answers at this address")));
         }

@@ -7,14 +7,15 @@
 //! *Invariants.* A recheck follows a log entry that was proposed after all probes had ended. The
 //! member has then applied every change that any probe has seen.
 
+use diagnosis::state::{answering_id, merge};
 use diagnosis::{Observed, Recheck};
 use futures_util::future::join_all;
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{MemberState, OverviewRequest, Readings};
+use proto::quorate::v1::{MemberState, Readings};
 use tokio::time::{Instant, timeout_at};
 
 use super::lists::Lists;
-use super::metrics::{MemberMetrics, etcd_settings, is_state_of};
+use super::metrics::{self, etcd_settings};
 use super::probe::{Depth, probe};
 use crate::alarm;
 use crate::client::Client;
@@ -26,92 +27,57 @@ pub(super) fn deadline(settings: &Settings, began: Instant) -> Instant {
     (began + settings.command_timeout).max(Instant::now() + settings.command_timeout / 5)
 }
 
-/// What a member says about itself, beyond its status and its metrics.
-#[derive(Default)]
-pub(super) struct Report {
-    /// Of an etcd member, only the settings.
-    readings: Readings,
-    pub(super) quorate_version: String,
-    /// What a Quorate member has learned on the peer ports of the other members.
-    others: Vec<MemberState>,
-}
-
-impl Report {
-    /// Everything that the member has reported, with the caller's own measurements from `probed`.
-    pub(super) fn readings(&self, probed: &Observed) -> Readings {
-        Readings {
-            metrics: probed.metrics.0.clone(),
-            clock: probed.clock,
-            certificate_expires_at: probed.certificates.first().map_or(0, |it| it.expires_at),
-            endpoint: probed.metrics_endpoint.clone().unwrap_or_default(),
-            ..self.readings.clone()
-        }
-    }
-}
-
 /// Examines all members concurrently.
 pub(super) async fn collect(settings: &Settings, lists: &Lists) -> Vec<Observed> {
-    let examine = async |member: &pb::Member| {
-        let given = lists.endpoint_of(member);
-        let (mut probed, report) = examine(settings, member.clone(), given, Depth::Test).await;
-        let Some(report) = report else { return (probed, (Vec::new(), member.id)) };
-        probed.add_readings(report.readings(&probed), probed.earlier.clone());
-        probed.quorate_version = report.quorate_version;
-        (probed, (report.others, member.id))
-    };
+    let examine =
+        |it: &pb::Member| examine(settings, it.clone(), lists.endpoint_of(it), Depth::Test);
     let examined = join_all(lists.members.iter().map(examine)).await;
     let (mut all, seen): (Vec<_>, Vec<_>) = examined.into_iter().unzip();
-    for (states, from) in seen {
+    for (states, from) in seen.into_iter().zip(&lists.members) {
         for MemberState { member, new_connection, readings, .. } in states {
             let id = member.map(|it| it.id);
-            let Some(member) = all.iter_mut().find(|it| Some(it.member.id) == id) else { continue };
-            member.new_connections.extend(new_connection.map(|it| (from, it)));
+            let Some(member) = all.iter_mut().find(|it| Some(it.id()) == id) else { continue };
+            member.new_connections.extend(new_connection.map(|it| (from.id, it)));
             // The record of a member whose client port does not answer may have the reason.
-            if member.trouble.is_none() {
-                member.trouble = readings.and_then(|it| it.trouble);
+            if member.readings().trouble.is_none() {
+                member.readings.get_or_insert_default().trouble =
+                    readings.and_then(|it| it.trouble);
             }
         }
     }
     all
 }
 
-/// Probes one member, and asks for its report.
+/// Probes one member, and adds its report. Also returns what it has learned about the others.
 pub(super) async fn examine(
     settings: &Settings,
     member: pb::Member,
     given: Option<String>,
     depth: Depth,
-) -> (Observed, Option<Report>) {
+) -> (Observed, Vec<MemberState>) {
     let began = Instant::now();
-    let probed = probe(settings, member, given, depth).await;
+    let mut probed = probe(settings, member, given, depth).await;
     // A member waits for its silent peers before it reports, so it gets a new timeout.
     let began = if probed.status.is_some() { Instant::now() } else { began };
     let report = timeout_at(deadline(settings, began), report(settings, &probed)).await;
-    (probed, report.ok().flatten())
+    let (own, others) = report.ok().flatten().unwrap_or_default();
+    merge(&mut probed, own);
+    (probed, others)
 }
 
-async fn report(settings: &Settings, probed: &Observed) -> Option<Report> {
-    let (id, endpoint, mut report) =
-        (probed.member.id, probed.endpoint.clone()?, Report::default());
-    if !probed.is_quorate {
-        report.readings.settings = match etcd_settings(&settings.tls, &endpoint, id).await {
+/// What a member says beyond its status and its metrics. An etcd member shows only its settings.
+async fn report(settings: &Settings, probed: &Observed) -> Option<(MemberState, Vec<MemberState>)> {
+    let (id, endpoint, tls) = (probed.id(), probed.endpoint.clone()?, &settings.tls);
+    if !probed.is_quorate() {
+        let settings = match etcd_settings(tls, &endpoint, id).await {
             Some(found) => found,
-            None => etcd_settings(&settings.tls, probed.metrics_endpoint.as_ref()?, id).await?,
+            None => etcd_settings(tls, probed.metrics_endpoint()?, id).await?,
         };
-        return Some(report);
+        let readings = Some(Readings { settings, ..Readings::default() });
+        return Some((MemberState { readings, ..MemberState::default() }, Vec::new()));
     }
     let client = Client::connect_to(settings, &[endpoint], None).await.ok()?;
-    let overview = client.send(&rpc::explorer::OVERVIEW, &OverviewRequest {}).await.ok()?;
-    overview.header.filter(|header| header.member_id == id)?;
-    for state in overview.members {
-        if is_state_of(&state, id) {
-            report.readings = state.readings.unwrap_or_default();
-            report.quorate_version = state.quorate_version;
-        } else {
-            report.others.push(state);
-        }
-    }
-    Some(report)
+    metrics::overview(&client).await.filter(|(own, _)| answering_id(own) == Some(id))
 }
 
 /// Reads the healthy members again. The results are in the order of `members`.
@@ -128,7 +94,7 @@ async fn reread(settings: &Settings, member: &Observed) -> Option<Recheck> {
     member.confirmed.as_ref()?;
     let client = Client::connect_to(settings, member.endpoint.as_slice(), None).await.ok()?;
     // Behind a load balancer, each request may reach another member.
-    let is_own = |header: &pb::ResponseHeader| header.member_id == member.member.id;
+    let is_own = |header: &pb::ResponseHeader| header.member_id == member.id();
     // etcd 3.4 answers this request without a member ID.
     if alarm::list(&client).await.ok()?.header.is_some_and(|it| it.member_id != 0 && !is_own(&it)) {
         return None;
@@ -137,10 +103,11 @@ async fn reread(settings: &Settings, member: &Observed) -> Option<Recheck> {
     let list = client.send(&rpc::cluster::MEMBER_LIST, &request).await.ok()?;
     list.header.filter(is_own)?;
     // The metrics in an overview are of no use here, because they may predate the request.
-    let metrics = match &member.metrics_endpoint {
-        Some(url) => MemberMetrics::fetch(&settings.tls, url, settings.command_timeout).await,
+    let state = match member.metrics_endpoint() {
+        Some(url) => metrics::fetch(&settings.tls, url, settings.command_timeout).await,
         None => None,
     };
-    let metrics = metrics.filter(|it| it.id == member.member.id).map(|it| it.page());
-    Some(Recheck { metrics: metrics.unwrap_or_default(), members: list.members })
+    let readings =
+        state.filter(|it| answering_id(it) == Some(member.id())).and_then(|it| it.readings);
+    Some(Recheck { metrics: readings.unwrap_or_default().metrics, members: list.members })
 }

@@ -6,13 +6,12 @@
 use std::collections::BTreeSet;
 
 use cli::failure::{self, Outcome};
-use diagnosis::metrics::{self, Page};
-use diagnosis::{Inspection, Observed, Silence};
+use diagnosis::{Inspection, Observed, Silence, state};
 use futures_util::future::join_all;
 use proto::etcdserverpb as pb;
 use tokio::time::{Instant, timeout_at};
 
-use super::metrics::MemberMetrics;
+use super::metrics;
 use super::timeouts::check_connection;
 use crate::alarm;
 use crate::client::Client;
@@ -27,10 +26,10 @@ pub(super) async fn find(
     deadline: Instant,
 ) -> Inspection {
     for member in members.iter().filter(|it| it.silence() == Some(Silence::OtherServer)) {
-        endpoints.extend(member.member.client_ur_ls.first().cloned());
+        endpoints.extend(member.member().client_ur_ls.first().cloned());
     }
     let mut known = Vec::from_iter(members.iter().flat_map(|it| match &it.endpoint {
-        None if it.silence() != Some(Silence::OtherServer) => it.member.client_ur_ls.clone(),
+        None if it.silence() != Some(Silence::OtherServer) => it.member().client_ur_ls.clone(),
         probed => probed.as_slice().to_vec(),
     }));
     let address = |url: &str| url.rsplit("://").next().unwrap_or(url).to_owned();
@@ -67,22 +66,21 @@ async fn examine(
     let header = header.ok_or_else(|| failure::fail("it is a gRPC proxy"))?;
     let is_same_cluster =
         members.iter().flat_map(Observed::cluster_id).all(|id| id == header.cluster_id);
-    if let Some(known) = members.iter().find(|it| it.member.id == header.member_id)
+    if let Some(known) = members.iter().find(|it| it.id() == header.member_id)
         && is_same_cluster
         && has_same_log(settings, known, &client).await?
     {
         return Ok(None);
     }
     let member = list.members.into_iter().find(|it| it.id == header.member_id).unwrap_or_default();
-    let mut stranger =
-        Observed { member, endpoint: Some(endpoint.to_owned()), ..Observed::default() };
-    let time_max = settings.command_timeout / 10;
-    if let Some(found) = MemberMetrics::fetch(&settings.tls, endpoint, time_max).await {
-        stranger.add_readings(found.readings, Page::default());
+    let mut stranger = Observed { endpoint: Some(endpoint.to_owned()), ..Observed::of(member) };
+    // Some releases of etcd show the status only to root, so the metrics stand in for it.
+    stranger.status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await.ok();
+    if let Some(found) =
+        metrics::fetch(&settings.tls, endpoint, settings.command_timeout / 10).await
+    {
+        state::merge(&mut stranger, found);
     }
-    // Some releases of etcd show the status only to root.
-    let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await;
-    stranger.status = status.ok().or_else(|| metrics::status(&stranger.metrics));
     if let Some(status) = &mut stranger.status {
         status.header.get_or_insert_default().cluster_id = header.cluster_id;
     }
@@ -100,7 +98,7 @@ pub(super) async fn has_same_log(
     let own = Client::connect_to(settings, &[endpoint], None).await?;
     let index = async |client: &Client| -> Outcome<u64> {
         let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await?;
-        let is_own = status.header.is_some_and(|it| it.member_id == known.member.id);
+        let is_own = status.header.is_some_and(|it| it.member_id == known.id());
         is_own
             .then_some(status.raft_index)
             .ok_or_else(|| failure::fail("several members answer there"))

@@ -6,8 +6,7 @@ use base::go;
 use rpc::Target;
 use tokio::time::{sleep, timeout};
 
-use super::certificates;
-use super::metrics::MemberMetrics;
+use super::{certificates, metrics};
 use crate::global::Settings;
 
 /// The number of endpoints that are examined.
@@ -38,8 +37,7 @@ pub(crate) async fn explain(settings: &Settings, endpoints: &[String]) -> String
 
 /// Why the endpoint rejects the caller's connections, if it does.
 pub(super) async fn obstacle(settings: &Settings, endpoint: &str) -> Option<String> {
-    let metrics = MemberMetrics::fetch(&settings.tls, endpoint, settings.command_timeout / 5);
-    if metrics.await.is_some() {
+    if metrics::fetch(&settings.tls, endpoint, settings.command_timeout / 5).await.is_some() {
         return None;
     }
     let reason = match check_connection(settings, endpoint).await {
@@ -51,8 +49,7 @@ pub(super) async fn obstacle(settings: &Settings, endpoint: &str) -> Option<Stri
 
 /// Reads the member's state from its metrics, which need neither a login nor a quorum.
 async fn examine(settings: &Settings, endpoint: &str) -> &'static str {
-    let metrics = MemberMetrics::fetch(&settings.tls, endpoint, settings.command_timeout / 2).await;
-    match metrics.map(|it| it.has_leader()) {
+    match metrics::has_leader(&settings.tls, endpoint, settings.command_timeout / 2).await {
         Some(false) => {
             "the member has no leader, and this request needs a quorum; start or reconnect a \
              majority of the voters"

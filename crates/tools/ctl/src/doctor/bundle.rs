@@ -45,11 +45,11 @@ pub(super) async fn metrics(
     deadline: Instant,
 ) -> Vec<(u64, String)> {
     let read = async |member: &Observed| {
-        let all = async { fetch_all(&settings.tls, member.metrics_endpoint.as_ref()?).await.ok() };
+        let all = async { fetch_all(&settings.tls, member.metrics_endpoint()?).await.ok() };
         let all = timeout_at(deadline, all).await.ok().flatten();
-        (member.member.id, harmless(all.as_ref().map_or(&member.metrics.0, |all| &all.metrics)))
+        (member.id(), harmless(all.as_ref().map_or(member.metrics().0, |all| &all.metrics)))
     };
-    join_all(members.iter().filter(|it| !it.metrics.0.is_empty()).map(read)).await
+    join_all(members.iter().filter(|it| !it.metrics().0.is_empty()).map(read)).await
 }
 
 fn harmless(metrics: &str) -> String {

@@ -15,7 +15,7 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use cli::output::print;
-use diagnosis::{PeerPort, Summary, diagnose, needs_action, record};
+use diagnosis::{PeerPort, Summary, diagnose, needs_action, record, state};
 use futures_util::future::join_all;
 use platform::clock::since_epoch;
 use proto::quorate::v1::Diagnosis;
@@ -107,7 +107,10 @@ async fn run(call: &mut Call) -> Outcome {
     print(output.as_bytes())?;
     if let Some(file) = file {
         summary.inspection.largest_prefix.take_if(|_| !has_key_names);
-        summary.members.iter_mut().for_each(|it| it.withhold_trouble("a bundle has no logs"));
+        summary
+            .members
+            .iter_mut()
+            .for_each(|it| state::withhold_trouble(it, "a bundle has no logs"));
         bundle::write(file, path, &summary, &metrics)?;
     }
     if code == 0 { Ok(()) } else { Err(Failure::silent(code)) }

@@ -33,8 +33,9 @@ pub(super) async fn largest(
     members: &[Observed],
     deadline: Instant,
 ) -> Result<Option<String>, String> {
-    let answering = members.iter().filter(|it| it.endpoint.is_some() && !it.member.is_learner);
-    let member = answering.max_by_key(|it| (it.is_healthy_voter(), it.is_quorate, !it.is_leader()));
+    let answering = members.iter().filter(|it| it.endpoint.is_some() && !it.is_learner());
+    let member =
+        answering.max_by_key(|it| (it.is_healthy_voter(), it.is_quorate(), !it.is_leader()));
     let member = member.ok_or("no voter answers requests")?;
     let mut found = None;
     let result = timeout_at(deadline, descend(settings, member, &mut found)).await;
@@ -51,7 +52,7 @@ pub(super) async fn largest(
         0 => String::new(),
         bytes => format!(" and {} of history", size(bytes)),
     };
-    let method = if member.is_quorate { "" } else { ", estimated from a sample" };
+    let method = if member.is_quorate() { "" } else { ", estimated from a sample" };
     Ok(Some(format!(
         "The largest {what}, with {} of data{history}{method}.",
         size(entry.live_bytes)
@@ -71,7 +72,7 @@ async fn descend(
     let explorer = Explorer::new(Arc::<Requester>::clone(&requester));
     let mut prefix = Bytes::new();
     for _ in 0..DEPTH_MAX {
-        let entries = if member.is_quorate {
+        let entries = if member.is_quorate() {
             let request = UsageRequest { prefix, serializable: true, ..UsageRequest::default() };
             explorer.usage(&request).await.map_err(RequestError::from)?.entries
         } else {

@@ -179,6 +179,20 @@ impl Invocation {
         Ok(())
     }
 
+    /// Replaces the paths of rule files and log files in `config` by those of this process, and
+    /// drops those that are out of reach.
+    pub(super) fn translate_files(&self, config: &mut Config) {
+        for path in [&mut config.limits, &mut config.audit_policy] {
+            *path = self.locate(path).filter(|_| !path.is_empty()).unwrap_or_default();
+        }
+        let located = config.log.outputs.iter().filter_map(|output| {
+            let file = output.strip_prefix("file://").unwrap_or(output);
+            let is_relative_file = self.knows_working_dir() && output != "systemd/journal";
+            self.locate(file).filter(|_| file.starts_with('/') || is_relative_file)
+        });
+        config.log.outputs = located.collect();
+    }
+
     /// Replaces the paths of certificates and keys in `config` by those of this process. Returns
     /// whether all are within reach.
     pub(super) fn translate_keys(&self, config: &mut Config) -> bool {

@@ -5,9 +5,6 @@ mod invocation;
 mod manifest;
 mod unit;
 
-use std::fs;
-use std::path::Path;
-
 use cli::failure::{Outcome, fail};
 use cli::flag::Values;
 use config::{Config, Notice, Refusal};
@@ -252,7 +249,7 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
     if let Err(why) = config.retention() {
         report.blocked(Topic::Settings, why, "Correct the setting.");
     }
-    check_log_files(&config, &invocation, report);
+    invocation.translate_files(&mut config);
     if report.findings.len() == findings_before && old_cas.is_empty() && !config.force_new_cluster {
         report.info(Topic::Settings, "Quorate accepts all flags and variables");
     }
@@ -272,21 +269,6 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
         old_cas,
         removed,
     })
-}
-
-/// Reports the log files whose directories are missing. Only rotation creates a directory.
-fn check_log_files(config: &Config, invocation: &Invocation, report: &mut Report) {
-    for output in config.log.outputs.iter().filter(|_| !config.log.is_rotated) {
-        let file = Path::new(output.strip_prefix("file://").unwrap_or(output));
-        let is_relative_file = invocation.knows_working_dir() && output != "systemd/journal";
-        let dir = file.parent().filter(|_| file.is_absolute() || is_relative_file);
-        let dir = dir.and_then(Path::to_str).filter(|dir| !dir.is_empty());
-        let dir = dir.and_then(|dir| invocation.locate(dir));
-        if dir.is_some_and(|dir| matches!(fs::exists(dir), Ok(false))) {
-            let message = format!("--log-outputs: the directory of {output} does not exist");
-            report.blocked(Topic::Settings, message, "Create the directory, or correct the path.");
-        }
-    }
 }
 
 /// Runs the server's parser. An unknown flag is reported and dropped, so that one run lists all.

@@ -1,6 +1,6 @@
 //! Tests how the members' reports become findings.
 
-use proto::quorate::v1::{Diagnosis, HistoryReport, MemberState, OverviewResponse, Readings};
+use proto::quorate::v1::{Diagnosis, HistoryReport, OverviewResponse};
 
 use crate::tests::{NOW, commands, member};
 use crate::{Contents, Inspection, Observed, Observer, Summary, diagnose, needs_action};
@@ -16,7 +16,10 @@ fn report(witness: &str, subject: &str, is_advice: bool) -> HistoryReport {
 }
 
 fn with_reports(reports: [Vec<HistoryReport>; 3]) -> Vec<Observed> {
-    (1..).zip(reports).map(|(id, reports)| Observed { reports, ..member(id, "") }).collect()
+    (1..)
+        .zip(reports)
+        .map(|(id, reports)| member(id, "").reading(|it| it.reports = reports))
+        .collect()
 }
 
 fn judge(members: Vec<Observed>) -> Diagnosis {
@@ -77,7 +80,7 @@ fn a_report_without_its_text_is_still_shown() {
     for (reports, words) in
         [(vec![], "could not be read"), (vec![report("caller", "x", false)], "7")]
     {
-        let third = Observed { reports, ..member(3, gauge) };
+        let third = member(3, gauge).reading(|it| it.reports = reports);
         let found = judge(vec![member(1, ""), member(2, ""), third]).findings;
         assert!(found.len() == 1 && needs_action(&found[0]), "{found:?}");
         assert!(found[0].evidence[0].contains(words), "{found:?}");
@@ -113,9 +116,7 @@ fn the_console_shows_the_text_of_a_witness_only_escaped() {
     let text = || "a\n\u{1b}[2J\u{202e}".to_owned();
     let (witness, subject, finding, remedy) = (text(), text() + "b", text(), text());
     let reports = vec![HistoryReport { witness, subject, is_advice: false, finding, remedy }];
-    let Observed { member, status, metrics, .. } = member(1, "");
-    let readings = Some(Readings { metrics: metrics.0, reports, ..Readings::default() });
-    let state = MemberState { member: Some(member), status, readings, ..MemberState::default() };
+    let state = member(1, "").reading(|it| it.reports = reports).state;
     let mut overview = OverviewResponse { members: vec![state], ..OverviewResponse::default() };
     Observer::default().complete(&mut overview, NOW);
     let found = overview.diagnosis.unwrap().findings.remove(0);
@@ -128,10 +129,10 @@ fn the_console_shows_the_text_of_a_witness_only_escaped() {
 fn a_refused_survivor_is_neither_unstarted_nor_unreachable() {
     for has_started in [false, true] {
         let mut members = with_reports([vec![report("caller", "x,y", false)], vec![], vec![]]);
-        let mut listed = members[2].member.clone();
+        let mut listed = members[2].member().clone();
         listed.peer_ur_ls = vec!["y".into()];
         listed.client_ur_ls.retain(|_| has_started);
-        members[2] = Observed { member: listed, ..Observed::default() };
+        members[2] = Observed::of(listed);
         let found = judge(members).findings;
         let kinds = Vec::from_iter(found.iter().map(|it| &*it.kind));
         assert!(!kinds.contains(&"unstarted") && !kinds.contains(&"unreachable"), "{kinds:?}");

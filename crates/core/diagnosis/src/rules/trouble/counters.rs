@@ -8,7 +8,7 @@ use super::links::LOSSES_MAX;
 use super::{Item, Rank};
 use crate::check::Problem;
 use crate::check::Severity::Advice;
-use crate::metrics::{FAILED_CALLS, FAILURES, HANDLED, STARTED, samples};
+use crate::metrics::{FAILED_CALLS, FAILURES, HANDLED, STARTED};
 use crate::remedy::Remedy;
 use crate::text::{age, names, safe};
 use crate::{Observed, Summary};
@@ -41,7 +41,7 @@ pub(super) fn describe(cluster: &Summary) -> Option<Item> {
 }
 
 fn failed_calls(member: &Observed) -> Vec<String> {
-    let all = samples(&member.metrics, HANDLED);
+    let all = member.metrics().samples(HANDLED);
     let describe = all.iter().filter_map(|it| {
         let (code, meaning) =
             FAILED_CALLS.iter().find(|(code, _)| *code == it.label("grpc_code"))?;
@@ -53,10 +53,10 @@ fn failed_calls(member: &Observed) -> Vec<String> {
 
 fn failures(cluster: &Summary, member: &Observed) -> Vec<String> {
     let describe = |(name, meaning, is_election): &(&str, &str, bool)| {
-        let all = samples(&member.metrics, name);
+        let all = member.metrics().samples(name);
         let count: f64 = all.iter().map(|it| it.value).sum();
         let peers = cluster.select(&|peer| {
-            let id = format!("{:x}", peer.member.id);
+            let id = format!("{:x}", peer.id());
             all.iter().any(|it| it.value > 0.0 && it.label("Remote") == id)
         });
         let peers = if peers.is_empty() { String::new() } else { format!(" ({})", names(&peers)) };

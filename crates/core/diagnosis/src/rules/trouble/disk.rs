@@ -39,18 +39,18 @@ pub(super) fn describe(member: &Observed) -> Option<Item> {
 
 /// Describes log syncs that are regularly slow, between the two readings or else since the start.
 fn sluggish(member: &Observed) -> Option<String> {
-    let series = |page: &Page| {
+    let series = |page: Page<'_>| {
         let buckets = page.series(&format!("{WAL_SYNC}_bucket"), "le");
         let (_, fast) = *buckets.iter().find(|(bound, _)| *bound == "0.016")?;
         let number = |suffix| page.number(&format!("{WAL_SYNC}_{suffix}"));
         Some([number("sum")?, number("count")?, fast])
     };
-    let now = series(&member.metrics)?;
+    let now = series(member.metrics())?;
     let since = |before: [f64; 3]| {
         let [seconds, count, fast] = [0, 1, 2].map(|it| now[it] - before[it]);
         (count >= REGULAR_COUNT_MIN).then_some((seconds * 1e3 / count, count, fast))
     };
-    let (mean, count, fast) = series(&member.earlier).and_then(since).or(since([0.0; 3]))?;
+    let (mean, count, fast) = series(member.earlier()).and_then(since).or(since([0.0; 3]))?;
     // A few outliers raise the mean too, but leave most syncs fast.
     (mean >= REGULAR_MS && fast <= count / 2.0).then(|| {
         format!("The last {count} log syncs took {mean:.0} ms on average; up to 10 ms is normal.")
@@ -82,7 +82,7 @@ fn recorded(record: &Trouble) -> Option<(Rank, Vec<String>)> {
 }
 
 /// The histograms count since the start, and have no times.
-fn counted(page: &Page) -> Option<(Rank, Vec<String>)> {
+fn counted(page: Page<'_>) -> Option<(Rank, Vec<String>)> {
     let slower = |name: &str, seconds: f64| {
         let all = page.number(&format!("{name}_count"))?;
         let buckets = page.series(&format!("{name}_bucket"), "le");

@@ -5,7 +5,7 @@ use prost::Message as _;
 use proto::quorate::v1::Trouble;
 
 use super::tests::{INACTIVE, PROBER, line, of, recording, sync};
-use crate::{Observed, needs_action};
+use crate::needs_action;
 
 #[test]
 fn any_record_gives_only_printable_advice() {
@@ -16,7 +16,7 @@ fn any_record_gives_only_printable_advice() {
         line("request stats", 4_000, &[("response type", "/etcdserverpb.KV/Put")]),
     ];
     let valid = recording(1, 3_000, lines, vec![sync(false, 900, 6), sync(true, 2_000, 1)]);
-    let valid = valid.trouble.unwrap().encode_to_vec();
+    let valid = valid.readings().trouble.as_ref().unwrap().encode_to_vec();
     let quiet = |id| recording(id, 3_000, Vec::new(), Vec::new());
     fuzz("records of trouble", |u| {
         let mut bytes = valid.clone();
@@ -31,7 +31,7 @@ fn any_record_gives_only_printable_advice() {
                 *number = int(u)?.cast_signed();
             }
         }
-        let found = of(vec![Observed { trouble: Some(trouble), ..quiet(1) }, quiet(2), quiet(3)]);
+        let found = of(vec![quiet(1).reading(|it| it.trouble = Some(trouble)), quiet(2), quiet(3)]);
         assert!(!found.findings.iter().any(needs_action));
         let texts = found.findings.iter().flat_map(|it| {
             let steps = it.remedy.iter().map(|step| &step.text);

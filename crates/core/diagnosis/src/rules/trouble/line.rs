@@ -207,9 +207,10 @@ impl<'a> Line<'a> {
         let shown =
             fields.iter().filter(|it| !it.value.is_empty() && !OMITTED.contains(&&*it.name));
         let shown = shown.map(|it| {
-            let peer = cluster.members.iter().find(|peer| {
-                PEERS.contains(&&*it.name) && format!("{:x}", peer.member.id) == it.value
-            });
+            let peer = cluster
+                .members
+                .iter()
+                .find(|peer| PEERS.contains(&&*it.name) && format!("{:x}", peer.id()) == it.value);
             let peer = peer.map(|it| format!(" ({})", it.name())).unwrap_or_default();
             format!("{}={}{peer}", safe(&it.name), safe(&it.value))
         });

@@ -21,9 +21,9 @@ pub(super) const LOSSES_MAX: i64 = 3;
 pub(super) fn describe(cluster: &Summary, lines: Vec<Line<'_>>) -> (Vec<Item>, Vec<String>) {
     let (mut items, mut explained) = (Vec::new(), Vec::new());
     // A member calls itself if the URL of another member leads to it, which other lines report.
-    let lines = lines.into_iter().filter(|it| it.peer() != Some(it.member.member.id));
+    let lines = lines.into_iter().filter(|it| it.peer() != Some(it.member.id()));
     for (id, mut lines) in group(lines.map(|it| (it.peer(), it))) {
-        let peer = cluster.members.iter().find(|it| Some(it.member.id) == id);
+        let peer = cluster.members.iter().find(|it| Some(it.id()) == id);
         let name = peer.map(Observed::name).or(id.map(|id| format!("{id:x}")));
         let name = name.unwrap_or_else(|| "a peer".to_owned());
         let is_running = peer.is_none_or(|it| it.status.is_some());
@@ -48,7 +48,12 @@ fn ends_with(line: &Line<'_>, start_age_ms: i64) -> bool {
 
 fn start_age_ms(cluster: &Summary, member: &Observed) -> Option<i64> {
     let by_clock = || Some((cluster.now.as_secs_f64() - member.number(STARTED).ok()?) * 1e3);
-    member.trouble.as_ref().map(|it| it.start_age_ms).or_else(|| Some(by_clock()? as i64))
+    member
+        .readings()
+        .trouble
+        .as_ref()
+        .map(|it| it.start_age_ms)
+        .or_else(|| Some(by_clock()? as i64))
 }
 
 /// Whether a member has started shortly before or after the time of this age.
@@ -74,7 +79,7 @@ fn is_loss(line: &Line<'_>) -> bool {
 /// Whether one member has lost the peer of these lines at least [`LOSSES_MAX`] times.
 fn is_often_lost(lines: &[Line<'_>]) -> bool {
     let losses = lines.iter().filter(|it| is_loss(it));
-    let losses = group(losses.map(|it| (it.member.member.id, it.logged.count.min(LOSSES_MAX))));
+    let losses = group(losses.map(|it| (it.member.id(), it.logged.count.min(LOSSES_MAX))));
     losses.iter().any(|(_, counts)| counts.iter().sum::<i64>() >= LOSSES_MAX)
 }
 
@@ -125,7 +130,7 @@ fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<L
     };
     let mut evidence = Vec::from_iter(lines.iter().map(|it| it.evidence(cluster, true)));
     if let Some(peer) = peer {
-        let urls = safe(&peer.member.peer_ur_ls.join(", "));
+        let urls = safe(&peer.member().peer_ur_ls.join(", "));
         let started = started.map(|it| format!(", and started {}", ago(it)));
         evidence
             .insert(1, format!("{name} has the peer URL {urls}{}.", started.unwrap_or_default()));
@@ -134,7 +139,7 @@ fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<L
     // The fault is at the end that is unwell. If both ends are well, it is taken to be the peer's.
     let is_unwell = |it: &&Observed| cluster.condition(it) != Condition::Healthy;
     let unwell = peer.into_iter().chain(lines.iter().map(|it| it.member)).find(is_unwell);
-    let members = Vec::from_iter(unwell.or(peer).map(|it| it.member.id));
+    let members = Vec::from_iter(unwell.or(peer).map(|it| it.id()));
     let problem = Problem::new(Advice, "recent-link", summary, evidence, Remedy::new(step));
     Item { rank, problem: Problem { cause: best.gist(), members, ..problem } }
 }

@@ -81,7 +81,7 @@ pub(super) fn describe(
         };
         // A rejected peer is known only by its address.
         let subjects = lines.iter().filter(|_| ![PEER_REJECTED, PEER_REFUSING].contains(&topic));
-        let members = subjects.map(|it| it.peer().unwrap_or(it.member.member.id)).collect();
+        let members = subjects.map(|it| it.peer().unwrap_or(it.member.id())).collect();
         let cause = match message {
             Some(_) => lines[0].gist(),
             None => format!("The latest line: {}.", lines[0].message()),

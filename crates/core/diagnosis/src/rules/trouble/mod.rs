@@ -69,15 +69,14 @@ struct Item {
 /// The contents of a member's record.
 fn record(member: &Observed) -> Result<&Trouble, NotChecked> {
     // Another member may have passed on the record of one whose client port does not answer.
-    if let Some(trouble) = member.trouble.as_ref().filter(|it| it.withheld.is_empty()) {
+    if let Some(trouble) = crate::state::trouble(member) {
         return Ok(trouble);
     }
     member.answer()?;
-    let reason = match &member.trouble {
+    let reason = match &member.readings().trouble {
         Some(trouble) => safe(&trouble.withheld),
-        None if !member.is_quorate => "etcd keeps no record".to_owned(),
-        None => "it has sent no record in time, or runs a release before Quorate 1.2; with \
-                 authentication, that needs a login as root"
+        None if !member.is_quorate() => "etcd keeps no record".to_owned(),
+        None => "it has sent no record in time; with authentication, that needs a login as root"
             .to_owned(),
     };
     Err(NotChecked(format!("its log and the times of slow syncs could not be seen: {reason}")))
@@ -129,8 +128,8 @@ fn analyse(cluster: &Summary) -> (Vec<Item>, Vec<String>) {
 /// The names of the members that have logged these lines.
 fn loggers<'a>(lines: impl IntoIterator<Item = &'a Line<'a>>) -> String {
     let mut members = Vec::from_iter(lines.into_iter().map(|it| it.member));
-    members.sort_by_key(|it| (&it.member.name, it.member.id));
-    members.dedup_by_key(|it| it.member.id);
+    members.sort_by_key(|it| (&it.member().name, it.id()));
+    members.dedup_by_key(|it| it.id());
     names(&members)
 }
 

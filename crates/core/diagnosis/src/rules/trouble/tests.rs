@@ -30,7 +30,7 @@ pub(super) fn recording(
     syncs: Vec<SlowSync>,
 ) -> Observed {
     let trouble = Trouble { withheld: String::new(), start_age_ms: uptime * 1_000, lines, syncs };
-    Observed { trouble: Some(trouble), ..member(id, "") }
+    member(id, "").reading(|it| it.trouble = Some(trouble))
 }
 
 /// m1 has the record, and m3 has run for `uptime` seconds.
@@ -97,7 +97,7 @@ fn a_symptom_gets_the_reason_of_the_peers() {
         line(PROBER, 1, &[("remote-peer-id", "3"), ("error", "EOF")]),
         line(PROBER, 4, &[("remote-peer-id", "3"), ("error", "x509: certificate has expired")]),
     ];
-    let silent = Observed { member: member(3, "").member, is_silent: true, ..Observed::default() };
+    let silent = Observed { is_silent: true, ..member(3, "").failing("") };
     let found = of(vec![recording(1, 5, lines, Vec::new()), member(2, ""), silent]);
     assert_eq!(kinds(&found), "unreachable link rejection");
     let reason = found.findings[0].evidence.last().unwrap();
@@ -159,7 +159,7 @@ fn a_restart_explains_only_the_slowness_around_it() {
         member(3, &format!("{lost}\netcd_server_proposals_failed_total {failed}"))
     };
     for (earlier, expected) in [(40, ""), (39, "counters")] {
-        let third = Observed { earlier: counters(earlier).metrics, ..counters(40) };
+        let third = Observed { earlier: counters(earlier).earlier, ..counters(40) };
         assert_eq!(kinds(&of(vec![member(1, ""), member(2, ""), third])), expected);
     }
 }

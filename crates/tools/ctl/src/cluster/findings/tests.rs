@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use diagnosis::{Inspection, Observed, Summary, THROTTLED, diagnose, metrics};
+use diagnosis::{Inspection, Observed, Summary, THROTTLED, diagnose, state};
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{ClockOffset, LogField, LoggedLine, Trouble};
+use proto::quorate::v1::{ClockOffset, LogField, LoggedLine, Readings, Trouble};
 
 use super::Invocation;
 use crate::cluster::render;
@@ -20,25 +20,25 @@ impl Cluster {
     fn new() -> Self {
         let link = |to| format!("etcd_network_active_peers{{Remote=\"{to}\"}} 1\n");
         let member = |id| {
-            let page = metrics::select(&format!(
+            let metrics = format!(
                 "etcd_server_id{{server_id=\"{id}\"}} 1\netcd_server_has_leader 1\n\
                  etcd_server_version{{server_version=\"3.7.1\"}} 1\nquorate_restore_flag_set 0\n\
                  etcd_debugging_mvcc_compact_revision 0\n{SYNC}_sum 0\n{SYNC}_count 0\n{}",
                 [1, 2, 3].map(link).concat()
-            ));
+            );
             let url = |port| vec![format!("https://10.0.0.{id}:{port}")];
             let (name, client_ur_ls, peer_ur_ls) = (format!("m{id}"), url(2379), url(2380));
-            Observed {
-                member: pb::Member { id, name, client_ur_ls, peer_ur_ls, ..pb::Member::default() },
-                status: metrics::status(&page),
-                is_quorate: true,
-                is_tested: true,
-                confirmed: Some(Vec::new()),
-                trouble: Some(Trouble { start_age_ms: 3_600_000, ..Trouble::default() }),
-                metrics: page.clone(),
-                earlier: page,
-                ..Observed::default()
-            }
+            let mut it = Observed::of(pb::Member {
+                id,
+                name,
+                client_ur_ls,
+                peer_ur_ls,
+                ..pb::Member::default()
+            });
+            let trouble = Some(Trouble { start_age_ms: 3_600_000, ..Trouble::default() });
+            state::merge(&mut it, state::of(Readings { metrics, trouble, ..Readings::default() }));
+            let earlier = it.metrics().0.to_owned();
+            Observed { is_tested: true, confirmed: Some(Vec::new()), earlier, ..it }
         };
         Self((1..=3).map(member).collect(), Inspection::default())
     }
@@ -50,7 +50,7 @@ impl Cluster {
 
     /// Overrides samples of the latest reading.
     fn shows(self, id: usize, samples: &str) -> Self {
-        self.with(id, |it| it.metrics.0.insert_str(0, &format!("{samples}\n")))
+        self.with(id, |it| readings(it).metrics.insert_str(0, &format!("{samples}\n")))
     }
 
     fn syncs(self, id: usize, seconds: f64) -> Self {
@@ -71,7 +71,9 @@ impl Cluster {
             last_age_ms: 1_000,
             fields: fields.iter().map(field).collect(),
         };
-        self.with(id, |it| it.trouble.iter_mut().for_each(|it| it.lines.push(line.clone())))
+        self.with(id, |it| {
+            readings(it).trouble.iter_mut().for_each(|it| it.lines.push(line.clone()))
+        })
     }
 
     fn throttled(self, id: usize, periods: &str) -> Self {
@@ -88,8 +90,10 @@ impl Cluster {
             let lost = "peer became inactive (message send to peer failed)";
             let cluster = cluster.logs(id, lost, &[("peer-id", "3"), ("error", error)]);
             cluster.with(id, |it| {
-                for page in [&mut it.metrics, &mut it.earlier] {
-                    page.0 = page.0.replace("Remote=\"3\"} 1", "Remote=\"3\"} 0");
+                for page in
+                    [&mut it.state.readings.get_or_insert_default().metrics, &mut it.earlier]
+                {
+                    *page = page.replace("Remote=\"3\"} 1", "Remote=\"3\"} 0");
                 }
             })
         })
@@ -98,9 +102,10 @@ impl Cluster {
     /// Without an error, the member's client port accepts connections and answers nothing.
     fn silent(self, id: usize, error: Option<&str>) -> Self {
         self.with(id, |it| {
-            let (member, is_silent) = (it.member.clone(), error.is_none());
+            let (member, is_silent) = (it.member().clone(), error.is_none());
             let error = format!("{}: {}", member.client_ur_ls[0], error.unwrap_or("no answer"));
-            *it = Observed { member, is_silent, error: Some(error), ..Observed::default() };
+            *it = Observed { is_silent, ..Observed::of(member) };
+            it.error = error;
         })
     }
 
@@ -135,6 +140,10 @@ impl Cluster {
     }
 }
 
+fn readings(member: &mut Observed) -> &mut Readings {
+    member.readings.get_or_insert_default()
+}
+
 fn kinds(text: &str) -> Vec<&str> {
     let headlines = text.lines().filter(|it| !it.starts_with([' ', '#']));
     headlines.filter_map(|it| it.strip_suffix(']')?.rsplit('[').next()).collect()
@@ -161,13 +170,14 @@ fn an_incident_gets_one_short_paragraph_with_its_cause() {
     let mut pair = new().dead().with(1, |it| it.confirmed = None);
     pair.0.remove(1);
     let expired = "quorate_certificate_expiry_timestamp_seconds{file=\"peer.pem\"} 990000";
-    let clock =
-        |ms| move |it: &mut Observed| it.clock = Some(ClockOffset { min_ms: ms, max_ms: ms });
+    let clock = |ms| {
+        move |it: &mut Observed| readings(it).clock = Some(ClockOffset { min_ms: ms, max_ms: ms })
+    };
     let ahead = new().with(1, clock(0)).with(2, clock(0)).with(3, clock(60_000));
     let drift = "prober found high clock drift";
     let exit = [("remote-peer-id", "3"), ("error", "No space left on device")];
     let list = "a client has listed very much data in one request";
-    let restarted = |it: &mut Observed| it.trouble.as_mut().unwrap().start_age_ms = 2_000;
+    let restarted = |it: &mut Observed| readings(it).trouble.as_mut().unwrap().start_age_ms = 2_000;
     for (cluster, cause, length_max) in [
         (new().syncs(1, 0.3).slow_requests(1), "The disk of m1 is slow", 1_000),
         (full_database(), "never been compacted", 1_000),
@@ -223,7 +233,7 @@ fn an_earlier_exit_does_not_explain_a_later_death() {
     let exit = [("remote-peer-id", "3"), ("error", "No space left on device")];
     let cluster = Cluster::new().dead().logs(1, "a peer has exited because of an error", &exit);
     let age = |it: &mut Observed| {
-        let line = it.trouble.as_mut().unwrap().lines.last_mut().unwrap();
+        let line = readings(it).trouble.as_mut().unwrap().lines.last_mut().unwrap();
         (line.first_age_ms, line.last_age_ms) = (90_000, 90_000);
     };
     let text = cluster.with(1, age).text();
