@@ -77,6 +77,9 @@ func randomURL(r *rand.Rand) string {
 
 var marks = regexp.MustCompile("\ufffd+")
 
+// ipv6Error matches Go's errors about a host in brackets, for all of which Quorate has one text.
+var ipv6Error = regexp.MustCompile(`^no .*: (invalid host: ParseAddr|invalid IP-literal"$)`)
+
 // TestURLParsingMatchesEtcd parses generated URLs with etcd's code and with Quorate's. Both must accept the same URLs
 // with the same meaning, and reject the others with the same error. This matters because an etcd member crashes at
 // every start if its cluster has a URL that it cannot parse.
@@ -110,6 +113,9 @@ func TestURLParsingMatchesEtcd(t *testing.T) {
 		theirs, ours := marks.ReplaceAllString(parsedByEtcd(text), "\ufffd"), marks.ReplaceAllString(ours[i], "\ufffd")
 		if strings.HasPrefix(theirs, "ok ") {
 			taken++
+		}
+		if strings.HasSuffix(ours, `is not an IPv6 address"`) && ipv6Error.MatchString(theirs) {
+			continue
 		}
 		if theirs == ours || !utf8.ValidString(theirs) {
 			continue

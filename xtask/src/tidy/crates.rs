@@ -97,7 +97,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
         ],
     ),
     ("cli", &["base", "platform", "net", "process"]),
-    ("cert", &["base", "platform", "proto", "net", "rpc", "config", "cli"]),
+    ("cert", &["base", "platform", "proto", "diagnosis", "net", "rpc", "config", "cli"]),
     (
         "utl",
         &[

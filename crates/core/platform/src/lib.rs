@@ -24,8 +24,10 @@ pub mod owner;
 pub mod password;
 pub mod text;
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::str::FromStr;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -35,9 +37,9 @@ use linux as system;
 use portable as system;
 pub use system::{
     BlockedSignals, adopt_orphans, descendants, drop_cached, interface_index, is_network_absent,
-    limit_unsent, lock_description, lock_memory, memory_file, minimize_timer_slack,
-    open_descriptors, own_executable, prefetch, process_group, read_proc, reserve, seek,
-    thread_ids, unix_address, unlock_description,
+    limit_unsent, lock_description, lock_memory, minimize_timer_slack, open_descriptors,
+    own_executable, prefetch, process_group, read_proc, reserve, seek, thread_ids, unix_address,
+    unlock_description,
 };
 
 /// What [`seek`] looks for in a sparse file.
@@ -47,6 +49,28 @@ pub enum Seek {
     Hole,
     /// A range that was written.
     Data,
+}
+
+/// The `stat` file of a process or a thread in proc(5): `ID (NAME) STATE PARENT GROUP ...`.
+#[derive(Debug)]
+pub struct Stat {
+    /// The name, which may contain spaces and parentheses.
+    pub name: String,
+    after_name: String,
+}
+
+impl Stat {
+    /// Reads the file in `directory`, which is relative to `/proc`.
+    pub fn read(directory: impl Display) -> Option<Self> {
+        let text = read_proc(&format!("{directory}/stat")).ok()?;
+        let (name, after_name) = text.split_once('(')?.1.rsplit_once(')')?;
+        Some(Self { name: name.to_owned(), after_name: after_name.to_owned() })
+    }
+
+    /// A field after the name, by its number in proc(5). The state is number 3.
+    pub fn field<T: FromStr>(&self, number: usize) -> Option<T> {
+        self.after_name.split_whitespace().nth(number.checked_sub(3)?)?.parse().ok()
+    }
 }
 
 /// The operating system under the name that Go uses.

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,12 +16,11 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Whence, lseek64};
-use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Pid, Rlimit, getpid, set_child_subreaper};
 use rustix::rand::GetRandomFlags;
 
-use crate::{Seek, portable};
+use crate::{Seek, Stat, portable};
 
 /// Reserves disk space for a range that is not empty, and extends the file to its end. Fails with
 /// `Unsupported` if the file system cannot do that.
@@ -103,16 +102,10 @@ fn set_lock(file: &File, kind: libc::c_int) -> io::Result<()> {
     }
 }
 
-/// Creates a file in memory. Also returns a path by which this process can open the file.
-pub fn memory_file(name: &str) -> io::Result<(File, String)> {
-    let file = File::from(memfd_create(name, MemfdFlags::CLOEXEC)?);
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    Ok((file, path))
-}
-
 /// Reads a file of proc(5). `name` is relative to `/proc`.
 pub fn read_proc(name: &str) -> io::Result<String> {
-    fs::read_to_string(format!("/proc/{name}"))
+    // The name of a process may contain any byte.
+    Ok(String::from_utf8_lossy(&fs::read(format!("/proc/{name}"))?).into_owned())
 }
 
 /// The IDs of the threads of this process.
@@ -144,7 +137,7 @@ pub fn descendants() -> io::Result<Vec<Pid>> {
     }
     let with_parent = |entry: fs::DirEntry| {
         let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        Some((id, Pid::from_raw(stat_field(id, 1)?)?))
+        Some((id, Pid::from_raw(Stat::read(id)?.field(4)?)?))
     };
     let mut others: Vec<_> = fs::read_dir("/proc")?.flatten().filter_map(with_parent).collect();
     let (mut found, mut next) = (vec![getpid()], 0);
@@ -157,14 +150,7 @@ pub fn descendants() -> io::Result<Vec<Pid>> {
 
 /// The process group of a process. It is 0 if the group began outside this PID namespace.
 pub fn process_group(id: Pid) -> Option<i32> {
-    stat_field(id, 2)
-}
-
-/// A number after the name in `ID (NAME) STATE PARENT GROUP ...`. The name may contain any byte.
-fn stat_field(id: Pid, index: usize) -> Option<i32> {
-    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
-    let rest = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
-    rest.split_whitespace().nth(index)?.parse().ok()
+    Stat::read(id)?.field(5)
 }
 
 pub(crate) fn highest_descriptor_limit(limit: Rlimit) -> Option<u64> {
@@ -253,13 +239,6 @@ mod tests {
         assert_eq!(kind(Errno::ENOSPC), io::ErrorKind::StorageFull);
         let mut results = [Err(Errno::EINTR), Ok(())].into_iter();
         reserve_by(|| results.next().unwrap()).unwrap();
-    }
-
-    #[test]
-    fn a_memory_file_can_be_opened_by_its_path() {
-        let (file, path) = memory_file("test").unwrap();
-        fs::write(path, "text").unwrap();
-        assert_eq!(io::read_to_string(file).unwrap(), "text");
     }
 
     #[test]

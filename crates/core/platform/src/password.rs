@@ -1,7 +1,7 @@
 //! Reads a password file.
 //!
 //! *Invariants.* A password is set only from a file in which an editor shows exactly that password.
-//! A login also tries the file's literal text, from which earlier releases set passwords.
+//! A login also tries the file's literal text, because a stored hash may have been made of it.
 
 use std::io;
 
@@ -135,10 +135,10 @@ mod fuzz {
             let mut bytes = u.choose(&[b"a b\n", marked.as_bytes(), &utf16])?.to_vec();
             mutate(u, &mut bytes)?;
             let Ok(password) = Password::parse(&bytes) else { return Ok(Verdict::Refused) };
-            // Earlier releases set the literal text.
-            let earlier = str::from_utf8(&bytes).unwrap_or("").trim_end_matches(['\r', '\n']);
+            // A stored hash may have been made of the literal text.
+            let literal = str::from_utf8(&bytes).unwrap_or("").trim_end_matches(['\r', '\n']);
             let tried = [Some(&*password.shown), password.literal.as_deref()];
-            assert!(earlier.is_empty() || tried.contains(&Some(earlier)), "{bytes:x?}");
+            assert!(literal.is_empty() || tried.contains(&Some(literal)), "{bytes:x?}");
             let set = password.to_set();
             if let Ok(set) = set {
                 assert_eq!(Password::parse(set.as_bytes()).unwrap().to_set(), Ok(set));

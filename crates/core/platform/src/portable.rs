@@ -53,11 +53,6 @@ pub fn unlock_description(_file: &File) -> io::Result<()> {
     unsupported()
 }
 
-/// Fails with `Unsupported`.
-pub fn memory_file(_name: &str) -> io::Result<(File, String)> {
-    unsupported()
-}
-
 /// Fails with `Unsupported`, because `/proc` is missing or has other formats.
 pub fn read_proc(_name: &str) -> io::Result<String> {
     unsupported()

@@ -3,14 +3,23 @@
 
 use std::fmt::Write as _;
 
+use encoding_rs::UTF_8;
+
 /// Decodes UTF-8, or UTF-16 if `bytes` start with its byte order mark. The mark is removed.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => from_utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => from_utf8(rest),
-        bytes => from_utf8(bytes),
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed {
+        let before = text.chars().take_while(|found| *found != char::REPLACEMENT_CHARACTER);
+        let line = before.filter(|found| *found == '\n').count() + 1;
+        return Err(format!("invalid {} in line {line}", encoding.name()));
     }
+    Ok(text.into_owned())
+}
+
+/// Whether `bytes` end with a line feed, in the encoding that [`decode`] takes them to have.
+pub fn ends_line(bytes: &[u8]) -> bool {
+    // The first condition only saves time.
+    matches!(bytes, [.., b'\n'] | [.., b'\n', 0]) && UTF_8.decode(bytes).0.ends_with('\n')
 }
 
 /// Escapes everything in `bytes` that could control a terminal or change the direction of text.
@@ -38,21 +47,6 @@ pub fn for_terminal(bytes: &[u8]) -> String {
         let _ = write!(text, "{}", chunk.invalid().escape_ascii());
     }
     text
-}
-
-fn from_utf8(bytes: &[u8]) -> Result<String, String> {
-    let text = std::str::from_utf8(bytes);
-    text.map(str::to_owned)
-        .map_err(|error| format!("invalid UTF-8 at byte {}", error.valid_up_to()))
-}
-
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (units, rest) = bytes.as_chunks();
-    if !rest.is_empty() {
-        return Err("incomplete UTF-16 character".to_owned());
-    }
-    let units: Vec<u16> = units.iter().copied().map(unit).collect();
-    String::from_utf16(&units).map_err(|_| "invalid UTF-16".to_owned())
 }
 
 #[cfg(test)]

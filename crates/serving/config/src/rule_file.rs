@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::rc::Rc;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use super::file;
@@ -261,14 +260,8 @@ fn build(text: &str) -> Result<Node, (usize, String)> {
                 let kind = if is_list { Content::List } else { Content::Map };
                 (Node { line, content: kind(items.into()) }, anchor)
             }
-            Event::Scalar { value, anchor_id, tag: Some(tag), .. }
-                if tag.to_string().ends_with("binary") =>
-            {
-                let bytes = BASE64_STANDARD.decode(String::from_iter(value.split_whitespace()));
-                let Some(text) = bytes.ok().and_then(|bytes| String::from_utf8(bytes).ok()) else {
-                    return Err((line, "a !!binary value must be UTF-8 text in base64".into()));
-                };
-                (Node { line, content: Content::Text(text.into()) }, anchor_id)
+            Event::Scalar { tag: Some(tag), .. } if tag.to_string().ends_with("binary") => {
+                return Err((line, "!!binary is not supported: write the text itself".into()));
             }
             Event::Scalar { value, style, anchor_id, .. } => {
                 let is_null = matches!(style, ScalarStyle::Plain { .. })
@@ -352,11 +345,6 @@ mod tests {
     }
 
     #[test]
-    fn a_binary_value_is_decoded() {
-        assert_eq!(users("users: [!!binary YQ==]").unwrap().0, ["a"]);
-    }
-
-    #[test]
     fn mistakes_are_reported_with_file_and_line() {
         let (names, warnings) = users("users: [a]\nusers:\n- team-*\n").unwrap();
         assert_eq!(names, ["team-*"]);
@@ -368,7 +356,7 @@ mod tests {
             assert!(users(text).unwrap().1[0].starts_with(start), "{text}");
         }
         for (text, line, part) in [
-            ("users: !!binary /w==", 1, "!!binary"),
+            ("users: !!binary YQ==", 1, "!!binary"),
             ("\nuser: [a]", 2, "unknown key \"user\": use users, other"),
             ("users:\n- [a]", 2, "expected a single value"),
             ("other: 1\nusers: [*]", 2, "put * in quotes"),

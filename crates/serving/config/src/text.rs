@@ -93,9 +93,9 @@ mod tests {
     #[test]
     fn invalid_text_is_rejected() {
         for (bytes, expected) in [
-            (&b"a: \xe9"[..], "invalid UTF-8 at byte 3"),
-            (b"\xff\xfea", "incomplete UTF-16 character"),
-            (b"\xff\xfe\x00\xdc", "invalid UTF-16"),
+            (&b"\na: \xe9\n"[..], "invalid UTF-8 in line 2"),
+            (b"\xff\xfea", "invalid UTF-16LE in line 1"),
+            (b"\xff\xfe\x00\xdc", "invalid UTF-16LE in line 1"),
             (b"a\n\x01", "control characters are not allowed (U+0001 in line 2)"),
             (
                 b"#\0 \0",

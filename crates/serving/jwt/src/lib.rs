@@ -15,13 +15,16 @@
 
 #[cfg(test)]
 mod fuzz;
-mod json;
 mod keys;
 mod method;
 mod rsa;
 
+use std::collections::BTreeMap;
+use std::ffi::CString;
+
 use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
@@ -82,9 +85,19 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireNone),
 );
 
+/// Parses the header or the claims. Go accepts unpaired surrogates and deep nesting, which
+/// `serde_json` only skips. So names are read as bytes, and such a value becomes null.
 fn read_part(part: &str) -> Result<Map<String, Value>, Error> {
     let bytes = BASE64.decode(part).map_err(|_| Error::Malformed)?;
-    json::parse_object(&bytes).ok_or(Error::Malformed)
+    let text = String::from_utf8_lossy(&bytes);
+    let fields: BTreeMap<CString, &RawValue> =
+        serde_json::from_str(&text).map_err(|_| Error::Malformed)?;
+    let parse = |(name, raw): (CString, &RawValue)| {
+        let skipped = || raw.get().starts_with(['"', '[', '{']).then_some(Value::Null);
+        let value = serde_json::from_str(raw.get()).ok().or_else(skipped);
+        Ok((name.to_string_lossy().into_owned(), value.ok_or(Error::Malformed)?))
+    };
+    fields.into_iter().map(parse).collect()
 }
 
 /// The time in a claim, in whole seconds. As in Go, 0 means none, and a number that does not fit a

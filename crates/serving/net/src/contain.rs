@@ -10,7 +10,7 @@ use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::Poll;
 
-use crate::task::Work;
+use crate::executors::Work;
 
 thread_local! {
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };

@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -13,6 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
+use tokio::task;
 
 use crate::contain;
 use crate::wakes::WakeQueue;
@@ -110,6 +112,18 @@ impl Executors {
             drop(thread.join());
         }
     }
+}
+
+/// A task whose type is erased.
+pub(crate) type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Like `tokio::spawn`, which compiles about 150 functions anew for each type of future.
+pub fn spawn(work: impl Future<Output = ()> + Send + 'static) -> task::JoinHandle<()> {
+    spawn_boxed(Box::pin(work))
+}
+
+fn spawn_boxed(work: Work) -> task::JoinHandle<()> {
+    tokio::spawn(work)
 }
 
 #[cfg(test)]

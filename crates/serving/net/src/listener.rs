@@ -25,7 +25,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long a connection is idle before the first TCP keepalive probe, and the time between probes,
 /// as in etcd.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The socket options of a listener.
 #[derive(Debug, Clone, Copy, Default)]
@@ -192,7 +192,7 @@ pub(crate) fn remove_if_present(path: &std::path::Path) -> io::Result<()> {
 }
 
 /// Turns on TCP keepalive. As in Go, options that the system does not support are ignored.
-pub(crate) fn keep_alive(socket: &TcpSocket) {
+fn keep_alive(socket: &TcpSocket) {
     let _unsupported = socket.set_keepalive(true);
     let _unsupported = set_tcp_keepidle(socket, KEEPALIVE_INTERVAL);
     let _unsupported = set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL);

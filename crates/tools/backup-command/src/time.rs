@@ -4,24 +4,16 @@
 //! loaded only if the text needs it.
 
 use jiff::civil::{self, Date, DateTime};
+use jiff::fmt::strtime;
+use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
-use jiff::{SignedDuration, Timestamp};
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
 use crate::zone::Zone;
 
 const FORMS: &str = "not a time; write it like 2026-12-18T14:03:05Z, \"2026-12-18 14:03\", 14:03, \
                      \"10m ago\" or @1797602585";
 const TOO_EARLY: &str = "that is before 1970; choose a later time";
-
-/// The names of the units of a relative time, with their seconds.
-const UNITS: [(&[&str], f64); 6] = [
-    (&["ms", "millisecond", "milliseconds"], 0.001),
-    (&["s", "sec", "secs", "second", "seconds"], 1.0),
-    (&["m", "min", "mins", "minute", "minutes"], 60.0),
-    (&["h", "hr", "hrs", "hour", "hours"], 3600.0),
-    (&["d", "day", "days"], 86_400.0),
-    (&["w", "week", "weeks"], 604_800.0),
-];
 
 /// A parsed time.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,7 +32,8 @@ pub(crate) fn parse(text: &str, now: Timestamp, local: LocalZone<'_>) -> Result<
     let (at, zone) = if text == "now" {
         (now, None)
     } else if let Some(seconds) = text.strip_prefix('@') {
-        (unix(seconds).ok_or("after @, write the seconds since 1970, such as @1797602585")?, None)
+        let at = strtime::parse("%s%.f", seconds).and_then(|parsed| parsed.to_timestamp());
+        (at.map_err(|_| "after @, write the seconds since 1970, such as @1797602585")?, None)
     } else if let Some(length) = text.strip_suffix("ago") {
         (now.checked_sub(duration(length).ok_or(FORMS)?).map_err(|_| TOO_EARLY)?, None)
     } else if duration(&text).is_some() {
@@ -59,36 +52,10 @@ pub(crate) fn parse(text: &str, now: Timestamp, local: LocalZone<'_>) -> Result<
     Ok(Time { unix_ms: u64::try_from(at.as_millisecond()).map_err(|_| TOO_EARLY)?, zone })
 }
 
-fn number<T: std::str::FromStr>(digits: &str) -> Option<T> {
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
-}
-
-/// Splits `12.5` into `12` and 500,000,000 nanoseconds.
-fn split_fraction(text: &str) -> Option<(&str, i32)> {
-    match text.split_once(['.', ',']) {
-        None => Some((text, 0)),
-        Some((_, digits)) if digits.is_empty() || digits.len() > 9 => None,
-        Some((integer, digits)) => Some((integer, number(&format!("{digits:0<9}"))?)),
-    }
-}
-
-fn unix(text: &str) -> Option<Timestamp> {
-    let (seconds, nanoseconds) = split_fraction(text)?;
-    Timestamp::new(number(seconds)?, nanoseconds).ok()
-}
-
-/// Parses `1h30m`, `1.5h` or `2 hours 5 minutes`.
+/// Parses `1h30m`, `1.5h` or `2 hours 5 minutes`. jiff would also take a time of day for a length.
 fn duration(text: &str) -> Option<SignedDuration> {
-    let (mut rest, mut seconds) = (text.trim(), None);
-    while !rest.is_empty() {
-        let (count, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let tail = tail.trim_start();
-        let end = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
-        let (_, unit) = UNITS.iter().find(|(names, _)| names.contains(&&tail[..end]))?;
-        *seconds.get_or_insert(0.0) += count.parse::<f64>().ok()? * unit;
-        rest = tail[end..].trim_start();
-    }
-    SignedDuration::try_from_secs_f64(seconds?).ok()
+    let span: Span = text.trim().parse().ok().filter(|_| !text.contains([':', '-']))?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok().filter(|it| !it.is_negative())
 }
 
 /// Parses a date, a time of day or both, with or without a zone.
@@ -103,7 +70,8 @@ fn absolute(
     let rest = rest.strip_prefix('t').filter(|_| has_date).unwrap_or(rest).trim_start();
     let end = rest.find(|c: char| !c.is_ascii_digit() && !":.,".contains(c)).unwrap_or(rest.len());
     let (clock, suffix) = rest.split_at(end);
-    let day = has_date.then(|| date(day)).transpose()?;
+    let day = (has_date.then(|| Date::strptime("%F", day)).transpose())
+        .map_err(|_| format!("{day} is not a date; write YEAR-MONTH-DAY"))?;
     let clock = match (day, clock) {
         (Some(_), "") => civil::Time::midnight(),
         _ => time_of_day(clock)?,
@@ -124,46 +92,22 @@ fn absolute(
     Ok((at, if name == shown { name } else { format!("{name} ({shown})") }))
 }
 
-fn date(text: &str) -> Result<Date, String> {
-    let parts = || {
-        let (year, rest) = text.split_once('-')?;
-        let (month, day) = rest.split_once('-')?;
-        Some((number(year)?, number(month)?, number(day)?))
-    };
-    let (year, month, day) = parts().ok_or(FORMS)?;
-    Date::new(year, month, day).map_err(|_| format!("{text} is not a date; write YEAR-MONTH-DAY"))
-}
-
 fn time_of_day(text: &str) -> Result<civil::Time, String> {
-    let parts = || {
-        let (hour, rest) = text.split_once(':')?;
-        let (minute, second) = rest.split_once(':').unwrap_or((rest, "00"));
-        let (second, fraction) = split_fraction(second)?;
-        (minute.len() == 2 && second.len() == 2).then_some(())?;
-        Some((number(hour)?, number(minute)?, number(second)?, fraction))
-    };
-    let (hour, minute, second, fraction) = parts().ok_or(FORMS)?;
-    civil::Time::new(hour, minute, second, fraction)
-        .map_err(|_| format!("{text} is not a time of day; the last one is 23:59:59"))
+    // jiff would take a bare number, such as a revision, for a time too.
+    let (hour, rest) = text.split_once(':').ok_or(FORMS)?;
+    format!("{hour:0>2}:{rest}")
+        .parse()
+        .map_err(|_| format!("{text} is not a time of day; write 00:00 to 23:59:59"))
 }
 
-/// Parses `z`, `utc`, `+01`, `+0100`, `+01:00` or `utc+1`.
+/// Parses `z`, `utc`, `+01`, `+0100`, `+01:00` or `utc+01:00`.
 fn offset(text: &str) -> Option<Offset> {
     let text = ["z", "utc", "gmt"].iter().find_map(|name| text.strip_prefix(name)).unwrap_or(text);
-    let (sign, digits) = match text.split_at_checked(1) {
-        None => return text.is_empty().then_some(Offset::UTC),
-        Some(("+", digits)) => (1, digits),
-        Some(("-", digits)) => (-1, digits),
-        Some(_) => return None,
-    };
-    let (hours, minutes) = match digits.split_once(':') {
-        Some(parts) => parts,
-        None if digits.len() == 4 => digits.split_at_checked(2)?,
-        None => (digits, "0"),
-    };
-    let (hours, minutes) = (number::<u8>(hours)?, number::<u8>(minutes)?);
-    let seconds = i32::from(hours) * 3600 + i32::from(minutes) * 60;
-    (hours < 24 && minutes < 60).then(|| Offset::from_seconds(sign * seconds).ok())?
+    if !text.starts_with(['+', '-']) {
+        return text.is_empty().then_some(Offset::UTC);
+    }
+    let offset = DateTimeParser::new().parse_time_zone(text).ok()?.to_fixed_offset().ok()?;
+    (offset.seconds().abs() < 24 * 3600).then_some(offset)
 }
 
 /// Formats an offset as `+01:00`.

@@ -94,9 +94,5 @@ fn validity(call: &Call, flag: &Flag) -> Outcome<Duration> {
 
 /// Quotes a word of a suggested command, if a shell needs that.
 fn shell_word(word: impl std::fmt::Display) -> String {
-    let word = word.to_string();
-    if word.chars().all(|it| it.is_ascii_alphanumeric() || "/._-:,@+".contains(it)) {
-        return word;
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    diagnosis::text::shell_word(&word.to_string())
 }

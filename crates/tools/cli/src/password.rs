@@ -14,7 +14,9 @@ use std::os::fd::AsFd as _;
 use base::go;
 use nix::sys::signal::Signal;
 use platform::BlockedSignals;
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
+};
 
 use crate::command::utf8;
 use crate::failure::{self, Failure, Outcome};
@@ -26,32 +28,10 @@ const INTERRUPTED: u8 = 255;
 /// The signals that would otherwise kill the process while terminal echo is off.
 const FATAL_SIGNALS: [Signal; 4] =
     [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
-
-/// The meaning of a byte typed at the prompt.
-#[derive(Debug, PartialEq, Eq)]
-enum Key {
-    Text(u8),
-    Erase,
-    EraseAll,
-    End,
-    Interrupt,
-    /// A control key that is dropped instead of becoming part of the password.
-    Ignored,
-}
-
-impl Key {
-    fn of(byte: u8) -> Key {
-        match byte {
-            b'\n' | b'\r' | 4 => Key::End,
-            3 | 28 => Key::Interrupt,
-            // Ctrl-Z is ignored, because suspending the process would leave echo turned off.
-            26 => Key::Ignored,
-            8 | 0x7f => Key::Erase,
-            21 => Key::EraseAll,
-            text => Key::Text(text),
-        }
-    }
-}
+/// Ctrl-C and Ctrl-\, which interrupt the prompt.
+const INTERRUPTS: [u8; 2] = [3, 28];
+/// Ctrl-Z, which is ignored, because suspending the process would leave echo turned off.
+const SUSPEND: u8 = 26;
 
 /// Prompts for a password of the v2 API, which is taken literally.
 pub fn prompt(prompt: &str) -> Outcome<String> {
@@ -73,7 +53,8 @@ fn as_login_failure(failure: Failure) -> Failure {
 
 /// Decodes the first line of stdin, which may come from a file that a Windows tool has saved.
 pub fn decode(line: &[u8]) -> Outcome<String> {
-    platform::text::decode(line).or_else(|_| utf8(line))
+    platform::text::decode(line)
+        .map_err(|cause| failure::fail(format!("the password has {cause}; give it as UTF-8")))
 }
 
 /// The password that `line` sets. White space around it is rejected, because a prompt for the login
@@ -107,10 +88,6 @@ fn failed(error: io::Error) -> Failure {
     failure::fail(format!("failed during password entry: {}", go::error_text(&error)))
 }
 
-fn too_long() -> io::Error {
-    io::Error::other(format!("the line is longer than {PASSWORD_BYTES_MAX} bytes"))
-}
-
 /// Shows the prompt and reads a line from stdin.
 pub fn read(prompt: &str) -> Outcome<Vec<u8>> {
     let read = match tcgetattr(io::stdin()) {
@@ -122,16 +99,18 @@ pub fn read(prompt: &str) -> Outcome<Vec<u8>> {
                 BlockedSignals::new(&FATAL_SIGNALS.into_iter().collect()).map_err(failed)?;
             // Turn echo off before showing the prompt, so that no typed character is echoed.
             disable_echo(&before).map_err(failed)?;
-            let read = show(prompt).map(|()| typed_line(Interruptible(&signals)));
+            let read = show(prompt).map(|()| raw_line(Typed(&signals)));
             tcsetattr(io::stdin(), OptionalActions::Now, &before)
                 .map_err(|error| failed(error.into()))?;
             read
         }
-        Err(_) => show(prompt).map(|()| raw_line(Unbuffered).map(Some)),
+        Err(_) => show(prompt).map(|()| raw_line(Unbuffered)),
     };
     match read? {
-        Ok(Some(password)) => show("\n").map(|()| password),
-        Ok(None) => Err(Failure::silent(INTERRUPTED)),
+        Ok(password) => show("\n").map(|()| password),
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+            Err(Failure::silent(INTERRUPTED))
+        }
         Err(error) => show("\n").and_then(|()| Err(failed(error))),
     }
 }
@@ -140,59 +119,28 @@ fn show(text: &str) -> Outcome {
     crate::output::print(text.as_bytes()).map_err(|_| Failure::silent(failure::ERROR))
 }
 
-/// Turns off echo, line buffering and the keys that send signals.
+/// Turns off echo. The terminal edits the line, and [`INTERRUPTS`] end it instead of sending signals.
 fn disable_echo(before: &Termios) -> io::Result<()> {
     let mut silent = before.clone();
-    silent.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
+    silent.local_modes.remove(LocalModes::ECHO | LocalModes::ECHONL | LocalModes::ISIG);
+    silent.local_modes.insert(LocalModes::ICANON | LocalModes::IEXTEN);
+    silent.special_codes[SpecialCodeIndex::VEOL] = INTERRUPTS[0];
+    silent.special_codes[SpecialCodeIndex::VEOL2] = INTERRUPTS[1];
     Ok(tcsetattr(io::stdin(), OptionalActions::Flush, &silent)?)
 }
 
-/// Reads one line with its line feed, in the encoding that its byte order mark announces. Reads
-/// byte by byte, because the command may need the rest of stdin.
+/// Reads one line with its line feed. Reads byte by byte, because the command may need the rest of
+/// stdin.
 fn raw_line(mut stdin: impl Read) -> io::Result<Vec<u8>> {
     let (mut line, mut byte) = (Vec::new(), [0]);
-    while stdin.read(&mut byte)? > 0 {
+    while !platform::text::ends_line(&line) && stdin.read(&mut byte)? > 0 {
         if line.len() >= PASSWORD_BYTES_MAX {
-            return Err(too_long());
+            let reason = format!("the line is longer than {PASSWORD_BYTES_MAX} bytes");
+            return Err(io::Error::other(reason));
         }
         line.push(byte[0]);
-        let end: &[u8] = match line[..] {
-            [0xff, 0xfe, ..] => b"\n\0",
-            [0xfe, 0xff, ..] => b"\0\n",
-            _ => b"\n",
-        };
-        if line.len().is_multiple_of(end.len()) && line.ends_with(end) {
-            break;
-        }
     }
     Ok(line)
-}
-
-/// Reads one line from a terminal, or returns `None` if the user or a signal interrupts.
-fn typed_line(mut stdin: impl Read) -> io::Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    let mut byte = [0];
-    loop {
-        match stdin.read(&mut byte) {
-            Ok(0) => break,
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(None),
-            Err(error) => return Err(error),
-        }
-        match Key::of(byte[0]) {
-            Key::End => break,
-            Key::Interrupt => return Ok(None),
-            Key::Ignored => {}
-            Key::Text(_) if line.len() >= PASSWORD_BYTES_MAX => return Err(too_long()),
-            Key::Text(byte) => line.push(byte),
-            Key::EraseAll => line.clear(),
-            Key::Erase => {
-                // Remove all bytes of the last UTF-8 character.
-                while line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {}
-            }
-        }
-    }
-    Ok(Some(line))
 }
 
 /// Reads stdin without buffering.
@@ -204,15 +152,20 @@ impl Read for Unbuffered {
     }
 }
 
-/// Reads stdin without buffering, and fails with `Interrupted` when a signal arrives.
-struct Interruptible<'a>(&'a BlockedSignals);
+/// Reads a terminal byte by byte, and fails with `Interrupted` when the user or a signal interrupts.
+struct Typed<'a>(&'a BlockedSignals);
 
-impl Read for Interruptible<'_> {
+impl Read for Typed<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.0.arrives_before(io::stdin().as_fd())? {
-            return Err(io::ErrorKind::Interrupted.into());
+        while !self.0.arrives_before(io::stdin().as_fd())? {
+            let count = Unbuffered.take(1).read(buffer)?;
+            match buffer[..count] {
+                [key] if INTERRUPTS.contains(&key) => break,
+                [SUSPEND] => {}
+                _ => return Ok(count),
+            }
         }
-        Unbuffered.read(buffer)
+        Err(io::ErrorKind::Interrupted.into())
     }
 }
 
@@ -235,24 +188,8 @@ mod tests {
     #[test]
     fn a_password_is_never_shortened() {
         let long = vec![b'x'; PASSWORD_BYTES_MAX + 1];
-        assert!(raw_line(&long[..]).is_err() && typed_line(&long[..]).is_err());
+        assert!(raw_line(&long[..]).is_err());
         assert_eq!(to_set("two words\r\n"), Ok("two words".to_owned()));
         assert!(to_set(" before\n").is_err() && to_set("after\t\n").is_err());
-    }
-
-    #[test]
-    fn keys_edit_what_is_typed() {
-        for (byte, key) in [
-            (b'a', Key::Text(b'a')),
-            (b'\r', Key::End),
-            (b'\n', Key::End),
-            (4, Key::End),
-            (3, Key::Interrupt),
-            (26, Key::Ignored),
-            (0x7f, Key::Erase),
-            (21, Key::EraseAll),
-        ] {
-            assert_eq!(Key::of(byte), key);
-        }
     }
 }

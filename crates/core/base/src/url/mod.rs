@@ -13,7 +13,6 @@
 //! generated input.
 
 mod escape;
-mod literal;
 mod parts;
 
 use core::net::IpAddr;

@@ -5,12 +5,13 @@
 //!  scheme :    opaque                            ?query  #fragment
 //! ```
 //!
-//! *Contract.* `Parse` and `URL.String` of `net/url` in Go 1.26, including the error texts. Go's
-//! parser only becomes stricter over time, so every older etcd build accepts the URLs that are
-//! accepted here.
+//! *Contract.* `Parse` and `URL.String` of `net/url` in Go 1.26, including the error texts except
+//! those about an IPv6 address. Go's parser only becomes stricter over time, so every older etcd
+//! build accepts the URLs that are accepted here.
+
+use std::net::Ipv6Addr;
 
 use super::escape::{Part, decode, encode, normalize};
-use super::literal;
 use crate::go::quote;
 
 /// The components of a URL or a relative reference. Like Go, the parser accepts almost any text as
@@ -152,7 +153,9 @@ fn read_host(scheme: &str, text: &str) -> Result<Vec<u8>, String> {
             let (address, zone) = name.split_at(name.find("%25").unwrap_or(name.len()));
             let mut address = decode(address.as_bytes(), Part::Host)?;
             address.extend(decode(zone.as_bytes(), Part::Zone)?);
-            literal::check(&address)?;
+            if !is_ipv6(&lossy(&address)) {
+                return Err(format!("invalid host: {} is not an IPv6 address", quote(&address)));
+            }
             return Ok([b"[", &address[..], b"]", port.as_bytes()].concat());
         }
         Some(_) => return Err("invalid IP-literal".to_owned()),
@@ -164,4 +167,10 @@ fn read_host(scheme: &str, text: &str) -> Result<Vec<u8>, String> {
     };
     check_port(&text[port.unwrap_or(text.len())..])?;
     decode(text.as_bytes(), Part::Host)
+}
+
+/// Whether `host` is an IPv6 address, with an optional zone.
+fn is_ipv6(host: &str) -> bool {
+    let zoned = host.split_once('%').filter(|(_, zone)| !zone.is_empty());
+    zoned.map_or(host, |(address, _)| address).parse::<Ipv6Addr>().is_ok()
 }

@@ -31,11 +31,6 @@ fn errors_match_etcds_texts() {
         ("http://a b:1", "parse \"http://a b:1\": invalid character \" \" in host name"),
         ("http://%HOST%:1", "parse \"http://%HOST%:1\": invalid URL escape \"%HO\""),
         ("http://%41:1", "parse \"http://%41:1\": invalid URL escape \"%41\""),
-        (
-            "http://[NODE]:1",
-            "parse \"http://[NODE]:1\": invalid host: ParseAddr(\"NODE\"): unable to parse IP",
-        ),
-        ("http://[1.2.3.4]:1", "parse \"http://[1.2.3.4]:1\": invalid IP-literal"),
         ("http://[::1%eth0]:1", "parse \"http://[::1%eth0]:1\": invalid URL escape \"%et\""),
         ("http://[::1", "parse \"http://[::1\": missing ']' in host"),
         ("http://a b@h:1", "parse \"http://a b@h:1\": net/url: invalid userinfo"),
@@ -50,26 +45,24 @@ fn errors_match_etcds_texts() {
 
 #[test]
 fn bracketed_hosts_must_be_ipv6() {
-    for good in ["::", "::1", "1:2:3:4:5:6:7:8", "1::8", "::ffff:1.2.3.4", "1:2:3:4:5:6:7::"] {
-        assert_eq!(literal::check(good.as_bytes()), Ok(()), "{good}");
+    for good in ["::", "::1%25a", "1:2:3:4:5:6:7:8", "1::8", "::ffff:1.2.3.4", "1:2:3:4:5:6:7::"] {
+        assert!(Url::parse(&format!("http://[{good}]:1")).is_ok(), "{good}");
     }
-    for (bad, expected) in [
-        ("", "unable to parse IP"),
-        ("%eth0", "missing IPv6 address"),
-        ("1.2.3", "IPv4 address too short"),
-        ("1.2.3.04", "IPv4 field has octet with leading zero"),
-        ("::%", "zone must be a non-empty string"),
-        ("1:2", "address string too short"),
-        (":1", "each colon-separated field must have at least one digit (at \":1\")"),
-        ("1:", "colon must be followed by more characters (at \":\")"),
-        ("1::2::3", "multiple :: in address (at \":3\")"),
-        ("12345::", "each group must have 4 or less digits (at \"12345::\")"),
-        ("1::x", "each colon-separated field must have at least one digit (at \"x\")"),
-        ("1:2:3:4:5:6:7:8:9", "trailing garbage after address (at \"9\")"),
-        ("1:2:3:4:5:6:7::8", "the :: must expand to at least one field of zeros"),
+    for bad in [
+        "",
+        "NODE",
+        "%25eth0",
+        "1.2.3.4",
+        "::1.2.3.04",
+        "::%25",
+        "1:2",
+        "1::2::3",
+        "00001::",
+        "1:2:3:4:5:6:7:8:9",
+        "1:2:3:4:5:6:7::8",
+        "1:2:3:4:5:6::1.2.3.4",
     ] {
-        let expected = format!("invalid host: ParseAddr(\"{bad}\"): {expected}");
-        assert_eq!(literal::check(bad.as_bytes()), Err(expected));
+        assert!(error(&format!("http://[{bad}]:1")).ends_with("is not an IPv6 address"), "{bad}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! Finds single elements in the XML of a store's responses. `object_store` does the real parsing.
 
+use quick_xml::escape::{EscapeError, unescape};
+
 use super::refusal;
 use crate::check_name;
 use crate::failure::Failure;
@@ -7,7 +9,13 @@ use crate::failure::Failure;
 /// The text of the first element with this name.
 pub(super) fn element(xml: &str, name: &str) -> Option<String> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
-    Some(unescape(rest.split_once('<')?.0))
+    let text = rest.split_once('<')?.0;
+    Some(match unescape(text) {
+        Ok(plain) => plain.into_owned(),
+        // No valid name has a control character.
+        Err(EscapeError::InvalidCharRef(_)) => "\0".to_owned(),
+        Err(_) => text.to_owned(),
+    })
 }
 
 /// Whether the root element is `Error`.
@@ -54,28 +62,4 @@ fn is_cut(xml: &str) -> bool {
         None => has("NextMarker"),
     };
     has_more && !has("NextContinuationToken")
-}
-
-fn unescape(text: &str) -> String {
-    let mut pieces = text.split('&');
-    let mut plain = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let (entity, after) = piece.split_once(';').unwrap_or(("amp", piece));
-        let number = |digits: &str, radix| char::from_u32(u32::from_str_radix(digits, radix).ok()?);
-        let character = match entity {
-            "amp" => Some('&'),
-            "lt" => Some('<'),
-            "gt" => Some('>'),
-            "quot" => Some('"'),
-            "apos" => Some('\''),
-            _ => match entity.strip_prefix("#x") {
-                Some(digits) => number(digits, 16),
-                None => entity.strip_prefix('#').and_then(|digits| number(digits, 10)),
-            },
-        };
-        // An invalid reference becomes a control character, which no valid name has.
-        plain.push(character.unwrap_or('\0'));
-        plain += after;
-    }
-    plain
 }

@@ -16,11 +16,11 @@ use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::nsswitch::{self, NSSWITCH_CONF};
 use super::{LookupError, RESOLV_CONF, Resolver, Settings};
 use crate::url::split_host_port;
 
 const HOSTS: &str = "/etc/hosts";
+const NSSWITCH_CONF: &str = "/etc/nsswitch.conf";
 
 /// How long a DNS lookup runs before the system's resolver is asked too.
 const SYSTEM_DELAY: Duration = Duration::from_secs(1);
@@ -109,10 +109,23 @@ async fn read_files<T: Send + 'static>(
         let text = String::from_utf8_lossy(&bytes);
         let found = entries(&text).filter_map(|(address, name)| pick(address, name)).collect();
         let order = std::fs::read(NSSWITCH_CONF).unwrap_or_default();
-        let is_dns_first = nsswitch::is_dns_first(&String::from_utf8_lossy(&order));
+        let is_dns_first = is_dns_first(&String::from_utf8_lossy(&order));
         Sources { found, resolver: Resolver::new(Settings::read(RESOLV_CONF)), is_dns_first }
     };
     Ok(spawn_blocking(read).await?)
+}
+
+/// Whether the text of an `nsswitch.conf` puts the DNS first. As in Go without cgo, actions in
+/// brackets are ignored. A source that is not listed is asked last.
+fn is_dns_first(text: &str) -> bool {
+    let lines = text.lines().filter_map(|line| line.split('#').next()?.split_once(':'));
+    let lists = lines.filter(|(database, _)| database.trim() == "hosts");
+    let outside_brackets = lists.flat_map(|(_, list)| list.split(['[', ']']).step_by(2));
+    let sources = Vec::from_iter(outside_brackets.flat_map(str::split_whitespace));
+    // Without `dns`, any other module, such as `resolve`, stands for the DNS.
+    let dns = sources.iter().position(|source| *source == "dns");
+    let dns = dns.or_else(|| sources.iter().position(|source| *source != "files"));
+    dns.is_some_and(|at| !sources[..at].contains(&"files"))
 }
 
 /// The addresses and names of a hosts file. Invalid lines are skipped.
@@ -176,4 +189,25 @@ fn source_for(address: &SocketAddr) -> io::Result<SocketAddr> {
     };
     socket.connect(address)?;
     socket.local_addr()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_of_the_two_sources_takes_precedence() {
+        for (text, expected) in [
+            ("", false),
+            ("#hosts: dns\nnetworks: dns\nhosts: # dns", false),
+            ("hosts: files", false),
+            ("hosts: files resolve", false),
+            ("hosts: mymachines resolve [!UNAVAIL=return] files dns", false),
+            ("passwd: files\n hosts:\tdns [ NOTFOUND=return ]files\r\n", true),
+            ("hosts: dns", true),
+            ("hosts: resolve files", true),
+        ] {
+            assert_eq!(is_dns_first(text), expected, "{text}");
+        }
+    }
 }

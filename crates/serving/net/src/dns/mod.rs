@@ -18,7 +18,6 @@
 #[cfg(test)]
 mod fuzz;
 mod host;
-mod nsswitch;
 mod response;
 mod server;
 mod settings;

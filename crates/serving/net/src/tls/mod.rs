@@ -31,7 +31,6 @@ mod expiry;
 mod file;
 mod handshakes;
 mod keys;
-mod loaded;
 mod names;
 pub mod pem;
 mod presented;
@@ -55,8 +54,7 @@ use base::go::quoted_list;
 use thiserror::Error;
 
 pub use client::Client;
-pub use expiry::{EXPIRY_WARNING, Expiry};
-pub use loaded::Loaded;
+pub use expiry::{EXPIRY_WARNING, Expiry, Loaded};
 pub use names::{Algorithms, Version, check_ciphers};
 pub use presented::Presented;
 pub use reason::{Endpoint, Reason};

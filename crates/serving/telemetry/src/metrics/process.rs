@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use platform::read_proc;
+use platform::{Stat, read_proc};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
@@ -32,13 +32,8 @@ impl Process {
         let open_files = platform::open_descriptors() as u64;
         let known =
             Self { files_max, open_files, virtual_max, network: network(), ..Self::default() };
-        let Ok(stat) = read_proc("self/stat") else { return known };
-        // proc(5) numbers the fields from 1, and the first field after the parenthesized name is
-        // number 3.
-        let tail = stat.rsplit_once(')').map_or("", |(_, tail)| tail);
-        let fields: Vec<u64> =
-            tail.split_whitespace().map(|field| field.parse().unwrap_or(0)).collect();
-        let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
+        let Some(stat) = Stat::read("self") else { return known };
+        let field = |number| stat.field::<u64>(number).unwrap_or(0);
         let ticks = clock_ticks_per_second().max(1);
         let boot = boot_time().unwrap_or(0.0);
         Self {

@@ -2,21 +2,20 @@
 //!
 //! Once profiling is enabled, jemalloc records the stack of about one allocation per
 //! [`SAMPLE_BYTES`] bytes; earlier allocations are not recorded. jemalloc dumps the samples as text
-//! into an in-memory file, and this module converts them to the format of `go tool pprof`.
+//! into a temporary file, and this module converts them to the format of `go tool pprof`. The
+//! converter of `jemalloc_pprof` would leave out the memory that has been freed.
+//!
+//! Only builds with the feature `jemalloc`, such as the published binaries, have these profiles.
 //!
 //! *Invariants.* The reported numbers are scaled from the samples to estimate all allocations. Only
-//! one profile is taken at a time, and its text dump is freed afterwards.
+//! one profile is taken at a time.
 //!
 //! *Absent.* Delta profiles with `?seconds=N`. Use `go tool pprof -base` with two profiles instead.
 //!
-//! *Contract.* The "heap_v2" format of `prof_dump` in jemalloc 5.3, and the four sample types of
+//! *Contract.* The "heap_v2" format of `prof_dump` in jemalloc 5, and the four sample types of
 //! Go's heap profile.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt as _;
-use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use grpc::Body;
@@ -25,13 +24,13 @@ use http::{Response, StatusCode};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::profile::{Builder, Kind, Symbol};
-use super::{Error, OCTETS, allocator, attachment, blocking};
+use super::{Error, OCTETS, attachment, blocking};
+
+const UNSUPPORTED: &str = "this build has no allocator that records heap profiles; use a binary \
+                           built with `cargo xtask dist`";
 
 /// The average number of allocated bytes between two samples, the same as in Go.
 const SAMPLE_BYTES: f64 = 524_288.0;
-
-/// The maximum size of a jemalloc dump that is read, enough for about half a million stacks.
-const DUMP_BYTES_MAX: u64 = 256 << 20;
 
 /// The name prefixes of the functions through which jemalloc is entered. A tail call removes their
 /// frames, so the list also has `do_rallocx`, to which `realloc` jumps.
@@ -53,13 +52,13 @@ const KINDS: [Kind; 4] = [
     ("inuse_space", "bytes"),
 ];
 
-/// Allows one heap profile at a time, because there is only one dump file and resolving symbols
-/// needs a lot of memory.
+/// Allows one heap profile at a time, because resolving symbols needs a lot of memory.
 static PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// Starts sampling allocations, if the allocator supports it.
 pub fn begin() {
-    if let Err(error) = allocator::begin() {
+    #[cfg(feature = "jemalloc")]
+    if let Err(error) = tikv_jemalloc_ctl::profiling::prof_active::write(true) {
         logging::warn("failed to enable heap profiling").text("error", &error).emit();
     }
 }
@@ -67,7 +66,7 @@ pub fn begin() {
 /// Serves a heap profile for `go tool pprof`, or jemalloc's raw text with `?debug=1`. `name` is
 /// `heap` or `allocs`, and selects the sample type that pprof shows by default.
 pub(super) async fn profile(name: &'static str, query: &Query) -> Result<Response<Body>, Error> {
-    allocator::check_support()?;
+    heap_possible()?;
     let is_text = super::is_text(query);
     let permit = try_start()?;
     blocking(move || {
@@ -85,12 +84,16 @@ pub(super) async fn profile(name: &'static str, query: &Query) -> Result<Respons
 
 /// Checks that this build can take heap profiles.
 pub fn heap_possible() -> Result<(), Error> {
-    allocator::check_support()
+    #[cfg(feature = "jemalloc")]
+    if jemalloc_pprof::PROF_CTL.is_some() {
+        return Ok(());
+    }
+    Err(Error::Unsupported(UNSUPPORTED))
 }
 
 /// Returns a profile of the memory in use, in the format of `go tool pprof`.
 pub fn heap() -> Result<Vec<u8>, Error> {
-    allocator::check_support()?;
+    heap_possible()?;
     let _permit = try_start()?;
     Ok(encode("heap", &parse(&dump()?)))
 }
@@ -99,44 +102,28 @@ fn try_start() -> Result<SemaphorePermit<'static>, Error> {
     PERMIT.try_acquire().map_err(|_| Error::HeapBusy)
 }
 
-/// The in-memory file that jemalloc dumps into, and its path. The jemalloc API requires the path to
-/// be `'static`.
-struct Target {
-    file: File,
-    path: &'static [u8],
-}
-
-fn target() -> Result<&'static Target, Error> {
-    static TARGET: OnceLock<Target> = OnceLock::new();
-    if let Some(target) = TARGET.get() {
-        return Ok(target);
-    }
-    let (file, mut path) = platform::memory_file("heap")?;
-    path.push('\0');
-    Ok(TARGET.get_or_init(|| Target { file, path: path.into_bytes().leak() }))
-}
-
-/// Returns jemalloc's profile dump as text. The caller must hold the permit.
+/// Returns jemalloc's samples as text.
+#[cfg(feature = "jemalloc")]
 fn dump() -> Result<String, Error> {
-    let Target { file, path } = target()?;
-    take_text(file, allocator::dump(path))
-}
+    use std::io::Read as _;
 
-/// Reads the dump file and then truncates it to free its memory, even after an error.
-fn take_text(file: &File, dumped: Result<(), Error>) -> Result<String, Error> {
-    let text = dumped.and_then(|()| read_text(file));
-    file.set_len(0)?;
-    text
-}
+    /// The maximum size of a dump, enough for about half a million stacks.
+    const DUMP_BYTES_MAX: u64 = 256 << 20;
 
-fn read_text(file: &File) -> Result<String, Error> {
-    let length = file.metadata()?.len();
-    if length > DUMP_BYTES_MAX {
-        return Err(io::Error::other(format!("its {length} bytes exceed {DUMP_BYTES_MAX}")).into());
+    let failed = |error: &dyn std::fmt::Display| Error::Allocator(error.to_string());
+    let control = jemalloc_pprof::PROF_CTL.as_ref().ok_or(Error::Unsupported(UNSUPPORTED))?;
+    let file = control.try_lock().map_err(|_| Error::HeapBusy)?.dump().map_err(|it| failed(&it))?;
+    let mut bytes = Vec::new();
+    let length = file.take(DUMP_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|it| failed(&it))?;
+    if length as u64 > DUMP_BYTES_MAX {
+        return Err(failed(&format!("its dump exceeds {DUMP_BYTES_MAX} bytes")));
     }
-    let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
-    file.read_exact_at(&mut bytes, 0)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(not(feature = "jemalloc"))]
+fn dump() -> Result<String, Error> {
+    Err(Error::Unsupported(UNSUPPORTED))
 }
 
 /// A number of sampled allocations and their total size.
@@ -276,22 +263,6 @@ mod tests {
         assert_eq!(refused, "Could not enable heap profiling: heap profiling already in use");
         drop(first);
         drop(try_start().unwrap());
-    }
-
-    #[test]
-    fn the_dump_file_is_always_truncated() {
-        let file = tempfile::tempfile().unwrap();
-        let held = || file.metadata().unwrap().len();
-        file.write_all_at(b"text", 0).unwrap();
-        assert_eq!(take_text(&file, Ok(())).unwrap(), "text");
-        assert_eq!(held(), 0);
-        file.write_all_at(b"te", 0).unwrap();
-        let failed = take_text(&file, Err(Error::Allocator("full".to_owned())));
-        assert!(matches!(failed, Err(Error::Allocator(reason)) if reason == "full"));
-        assert_eq!(held(), 0);
-        file.set_len(DUMP_BYTES_MAX + 1).unwrap();
-        assert!(take_text(&file, Ok(())).is_err());
-        assert_eq!(held(), 0);
     }
 
     #[test]

@@ -17,7 +17,6 @@
 //!
 //! *Contract.* `net/http/pprof` of Go 1.26: paths, parameters, headers and texts.
 
-mod allocator;
 mod cpu;
 mod flame;
 mod heap;
@@ -72,12 +71,9 @@ pub enum Error {
     /// The CPU profiler failed.
     #[error("the CPU profiler failed: {0}")]
     Profiler(#[from] pprof::Error),
-    /// jemalloc rejected a profiling command.
+    /// jemalloc could not dump its samples.
     #[error("the allocator's profiler failed: {0}")]
     Allocator(String),
-    /// The allocator's dump could not be created or read.
-    #[error("cannot read the allocator's heap dump: {0}")]
-    Dump(#[from] std::io::Error),
     /// The blocking pool no longer runs tasks.
     #[error("the server is shutting down")]
     Stopping,

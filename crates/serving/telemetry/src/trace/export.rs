@@ -10,7 +10,7 @@
 //! [`RETRY_TIME_MAX`]; meanwhile new spans are queued, and dropped when the queue is full. Shutdown
 //! interrupts the pause between retries.
 //!
-//! *Contract.* OTLP 1.10, "OTLP/gRPC Response".
+//! *Contract.* OTLP 1.10, "OTLP/gRPC Response" and "OTLP/gRPC Throttling".
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,13 +19,14 @@ use std::time::Duration;
 use proto::otlp::any_value::Value;
 use proto::otlp::{
     AnyValue, ExportTracePartialSuccess, ExportTraceServiceRequest, InstrumentationScope, KeyValue,
-    Resource, ResourceSpans, ScopeSpans, Span,
+    Refusal, Resource, ResourceSpans, RetryInfo, ScopeSpans, Span,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Endpoint;
+use tonic::{Code, Status};
 
-use super::{Tracing, retry};
+use super::Tracing;
 
 /// The maximum number of spans in the queue, and in one batch.
 const SPANS_MAX: usize = 2_048;
@@ -51,6 +52,10 @@ const FLUSH_MAX: Duration = Duration::from_secs(1);
 
 /// The minimum interval between log lines about dropped spans.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The type of the error detail that carries a retry delay. It is the last segment of the detail's
+/// type URL.
+const RETRY_INFO: &str = "google.rpc.RetryInfo";
 
 /// The instrumentation scope of a span: the gRPC call, or the member's operation within that call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -231,7 +236,7 @@ impl Sender {
                 Err(status) => status,
             };
             let after = |asked: Duration| Instant::now().checked_add(asked.max(pause));
-            let again = retry::pause(&status).and_then(after);
+            let again = retry_pause(&status).and_then(after);
             match again.filter(|at| *at < until && !*self.ending.borrow()) {
                 Some(at) => {
                     // Shutdown cuts the pause short, which allows one last attempt.
@@ -268,10 +273,68 @@ impl Sender {
     }
 }
 
+/// Returns the minimum pause before a retry, or `None` if the error is permanent.
+fn retry_pause(status: &Status) -> Option<Duration> {
+    let asked = requested_delay(status.details());
+    match status.code() {
+        Code::Cancelled
+        | Code::DeadlineExceeded
+        | Code::Aborted
+        | Code::OutOfRange
+        | Code::Unavailable
+        | Code::DataLoss => Some(asked.unwrap_or_default()),
+        // This error is retried only if the collector sends a delay, which signals that it expects
+        // to recover.
+        Code::ResourceExhausted => asked,
+        _ => None,
+    }
+}
+
+/// Extracts the retry delay that the collector requests in its error details.
+fn requested_delay(details: &[u8]) -> Option<Duration> {
+    let refusal: Refusal = prost::Message::decode(details).ok()?;
+    let is_retry_info = |url: &str| url.rsplit('/').next() == Some(RETRY_INFO);
+    let detail = refusal.details.into_iter().find(|detail| is_retry_info(&detail.type_url))?;
+    let info: RetryInfo = prost::Message::decode(detail.value).ok()?;
+    let delay = info.retry_delay.unwrap_or_default();
+    let seconds = Duration::from_secs(u64::try_from(delay.seconds).unwrap_or(0));
+    Some(seconds + Duration::from_nanos(u64::try_from(delay.nanos).unwrap_or(0)))
+}
+
 #[cfg(test)]
 mod tests {
+    use prost::Message as _;
+    use proto::otlp::{Detail, retry_info::Delay};
 
     use super::*;
+
+    fn refused(code: Code, delay: Option<Delay>) -> Status {
+        let info = RetryInfo { retry_delay: delay };
+        let type_url = format!("type.googleapis.com/{RETRY_INFO}");
+        let detail = Detail { type_url, value: info.encode_to_vec().into() };
+        let other =
+            Detail { type_url: "type.googleapis.com/google.rpc.Help".into(), ..<_>::default() };
+        let refusal = Refusal { details: vec![other, detail] };
+        Status::with_details(code, "", refusal.encode_to_vec().into())
+    }
+
+    #[test]
+    fn temporary_errors_are_retried() {
+        let delay = Some(Delay { seconds: 2, nanos: 500_000_000 });
+        let delayed = Duration::from_millis(2_500);
+        for number in 1..=16 {
+            let code = Code::from_i32(number);
+            let is_transient = [1, 4, 10, 11, 14, 15].contains(&number);
+            let plain = retry_pause(&Status::new(code, "busy"));
+            assert_eq!(plain, is_transient.then_some(Duration::ZERO), "{code:?}");
+            let asked = retry_pause(&refused(code, delay));
+            assert_eq!(asked, (is_transient || number == 8).then_some(delayed), "{code:?}");
+        }
+        let negative = Some(Delay { seconds: -1, nanos: -1 });
+        assert_eq!(retry_pause(&refused(Code::Unavailable, negative)), Some(Duration::ZERO));
+        let nonsense = Status::with_details(Code::ResourceExhausted, "", vec![0xff; 3].into());
+        assert_eq!(retry_pause(&nonsense), None);
+    }
 
     #[tokio::test]
     async fn spans_are_dropped_until_the_exporter_takes_some() {

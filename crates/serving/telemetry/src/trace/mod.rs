@@ -21,7 +21,6 @@
 pub mod changes;
 mod context;
 mod export;
-mod retry;
 pub mod slow;
 pub mod span;
 mod text;

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
+
 /// Moves the cursor to the top, clears the screen, and turns off the wrapping of long lines.
 const SCREEN_START: &str = "\x1b[H\x1b[J\x1b[?7l";
 const SCREEN_END: &str = "\x1b[?7h";
@@ -37,7 +39,7 @@ impl Screen {
     pub(super) fn table(self, rows: &[Vec<String>], numbers: usize, optional: &[usize]) -> String {
         let mut text = aligned(rows, numbers, &[]);
         for count in 1..=optional.len() {
-            if text.lines().any(|line| width(line) > self.columns) {
+            if text.lines().any(|line| line.width() > self.columns) {
                 text = aligned(rows, numbers, &optional[..count]);
             }
         }
@@ -46,12 +48,12 @@ impl Screen {
 
     /// Ends a line that is too long with an ellipsis, so that a part of a key is not taken for one.
     fn cut(self, line: &str) -> String {
-        if width(line) <= self.columns {
+        if line.width() <= self.columns {
             return line.to_owned();
         }
         let mut used = 0;
         let fitting = line.chars().take_while(|c| {
-            used += char_width(*c);
+            used += c.width().unwrap_or(1);
             used < self.columns
         });
         fitting.chain(['…']).collect()
@@ -60,14 +62,14 @@ impl Screen {
 
 fn aligned(rows: &[Vec<String>], numbers: usize, hidden: &[usize]) -> String {
     let widest =
-        |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|it| width(it)).max();
+        |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|it| it.width()).max();
     let columns = rows.first().map_or(0, Vec::len);
     let widths: Vec<usize> = (0..columns).map(|it| widest(it).unwrap_or(0)).collect();
     let mut text = String::new();
     for row in rows {
         let Some((name, cells)) = row.split_last() else { continue };
         for (column, (cell, room)) in cells.iter().zip(&widths).enumerate() {
-            let padding = " ".repeat(room - width(cell));
+            let padding = " ".repeat(room - cell.width());
             match column < numbers {
                 _ if hidden.contains(&column) => {}
                 true => text.extend([&padding, cell.as_str(), " "]),
@@ -77,15 +79,6 @@ fn aligned(rows: &[Vec<String>], numbers: usize, hidden: &[usize]) -> String {
         text.extend([" ", name, "\n"]);
     }
     text
-}
-
-fn width(text: &str) -> usize {
-    text.chars().map(char_width).sum()
-}
-
-/// An upper bound for the columns that `c` takes. No character before U+1100 is wide.
-fn char_width(c: char) -> usize {
-    if c < '\u{1100}' { 1 } else { 2 }
 }
 
 #[cfg(test)]
