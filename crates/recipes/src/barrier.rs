@@ -2,8 +2,9 @@
 //!
 //! *Contract.* `client/v3/experimental/recipes/barrier.go` of etcd v3.7: the key is the same.
 
+use rpc::queue::wait_for_deletion;
+
 use crate::client::Client;
-use crate::entry::wait_for_deletion;
 use crate::error::Result;
 use crate::session::Session;
 use crate::txn::{Condition, Txn, one};
@@ -52,7 +53,7 @@ impl Barrier {
                 return Ok(());
             }
             // Any release ends the wait, even if the barrier is held again immediately.
-            if wait_for_deletion(&self.client, self.key.as_bytes(), now + 1).await? {
+            if wait_for_deletion(&self.client.cluster, self.key.as_bytes(), now + 1).await? {
                 return Ok(());
             }
         }

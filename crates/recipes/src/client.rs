@@ -5,8 +5,7 @@
 //! write may have been applied, the caller gets [`Error::Unclear`]. Writes that must be applied
 //! exactly once go through [`Session::write`](crate::Session::write).
 //!
-//! *Absent.* Choosing a member: the transport does that. A member without a leader rejects
-//! a request immediately, and the request is retried.
+//! *Absent.* Choosing a member, which the transport does, and the retries of [`rpc::Cluster`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,77 +14,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
-use rpc::{BidirectionalStreaming, Credentials, EncodedRequest, Login, Method, Unary};
-use tokio::time::{Instant, sleep, timeout};
-use tonic::Status;
-use tonic::codegen::BoxFuture;
-use tonic::metadata::MetadataValue;
+use rpc::{Balanced, Cluster, Credentials, Login, Repeat, Retries, Watch};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::error::{Error, FailureKind, Result};
+use crate::error::{Error, Result};
 use crate::limits;
 use crate::txn::{Committed, Txn, one};
+
+const RETRIES: Retries = Retries {
+    attempts_max: usize::MAX,
+    patience: limits::PATIENCE,
+    attempt_time_max: limits::ATTEMPT_MAX,
+    login_time_max: limits::ATTEMPT_MAX,
+    pause: limits::RETRY_PAUSE,
+    is_persistent: true,
+};
 
 /// A connection to an etcd or Quorate cluster. Clones share the connection.
 #[derive(Clone)]
 pub struct Client {
-    rpc: rpc::Client,
-    login: Option<Arc<Login>>,
-    patience: Duration,
-}
-
-/// Whether a request may be resent after an attempt whose outcome is unknown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Repeat {
-    /// The request changes nothing.
-    Read,
-    /// The request is an idempotent write: applying it twice equals applying it once.
-    Write,
-    Never,
-}
-
-impl Repeat {
-    /// Turns `error` into [`Error::Unclear`] if an earlier attempt may have applied a write.
-    fn fail(self, error: Error, is_unclear: bool) -> Error {
-        match error {
-            error if !is_unclear || self == Repeat::Read => error,
-            error => Error::Unclear(error.to_string()),
-        }
-    }
-}
-
-/// A response, and whether an earlier attempt of the same request may also have been applied.
-pub(crate) struct RetriedResponse<A> {
-    pub(crate) body: A,
-    pub(crate) is_repeated: bool,
-}
-
-impl RetriedResponse<Bytes> {
-    fn decode<Kind, Q, A>(
-        self,
-        method: &Method<Kind, Q, A>,
-        repeat: Repeat,
-    ) -> Result<RetriedResponse<A>> {
-        // The request was applied, but its result cannot be decoded.
-        let unclear =
-            |status: Status| repeat.fail(Error::Unavailable(status.message().to_owned()), true);
-        let body = method.decode(self.body).map_err(unclear)?;
-        Ok(RetriedResponse { body, is_repeated: self.is_repeated })
-    }
-}
-
-/// Sends one request on a stream, and returns the first response.
-fn first_of_stream(rpc: &rpc::Client, request: EncodedRequest) -> BoxFuture<Bytes, Status> {
-    let opened = rpc.streaming_encoded(request);
-    Box::pin(async move {
-        let silent = || Status::unavailable("the member closed the stream without a response");
-        opened.await?.message().await?.ok_or_else(silent)
-    })
+    pub(crate) cluster: Cluster,
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("patience", &self.patience).finish_non_exhaustive()
+        let patience = self.cluster.retries.patience;
+        f.debug_struct("Client").field("patience", &patience).finish_non_exhaustive()
     }
 }
 
@@ -110,15 +64,16 @@ impl Client {
     }
 
     pub(crate) fn of(rpc: rpc::Client) -> Client {
-        let rpc = rpc.with_response_bytes_max(limits::RESPONSE_BYTES_MAX);
-        Client { rpc, login: None, patience: limits::PATIENCE }
+        let client = rpc.with_response_bytes_max(limits::RESPONSE_BYTES_MAX).needing_leader();
+        let members = Arc::new(Balanced { client, endpoints: 1 });
+        Client { cluster: Cluster { members, login: None, retries: RETRIES } }
     }
 
     /// Authenticates requests as this user.
     #[must_use]
     pub fn with_user(mut self, name: &str, password: &str) -> Client {
         let (user, password) = (name.to_owned(), password.to_owned());
-        self.login = Some(Arc::new(Login::new(Credentials::password(user, password))));
+        self.cluster.login = Some(Arc::new(Login::new(Credentials::password(user, password))));
         self
     }
 
@@ -126,7 +81,7 @@ impl Client {
     /// [`limits::PATIENCE`].
     #[must_use]
     pub fn with_patience(mut self, patience: Duration) -> Client {
-        self.patience = patience;
+        self.cluster.retries.patience = patience;
         self
     }
 
@@ -157,23 +112,15 @@ impl Client {
 
     /// Executes an idempotent transaction, which is safe to retry.
     pub(crate) async fn txn_idempotent(&self, txn: Txn) -> Result<Committed> {
-        self.send_txn(txn, Repeat::Write).await
+        self.send_txn(txn, Repeat::Idempotent).await
     }
 
     async fn send_txn(&self, txn: Txn, repeat: Repeat) -> Result<Committed> {
-        self.txn_raw(&txn.0, repeat).await.map(|response| Committed::new(response.body))
-    }
-
-    pub(crate) async fn txn_raw(
-        &self,
-        txn: &pb::TxnRequest,
-        repeat: Repeat,
-    ) -> Result<RetriedResponse<pb::TxnResponse>> {
-        self.call(&rpc::kv::TXN, txn, repeat).await
+        Ok(Committed::new(self.cluster.call(&rpc::kv::TXN, &txn.0, repeat).await?.body))
     }
 
     pub(crate) async fn range(&self, range: &pb::RangeRequest) -> Result<pb::RangeResponse> {
-        Ok(self.call(&rpc::kv::RANGE, range, Repeat::Read).await?.body)
+        Ok(self.cluster.call(&rpc::kv::RANGE, range, Repeat::Read).await?.body)
     }
 
     /// Returns the first key of a range, and the store revision at the time of the read.
@@ -182,102 +129,9 @@ impl Client {
         Ok((response.kvs.into_iter().next(), response.header.map_or(0, |header| header.revision)))
     }
 
-    /// Retries a request until it succeeds, is rejected, or the retry timeout expires.
-    pub(crate) async fn call<Q, A>(
-        &self,
-        method: &Method<Unary, Q, A>,
-        request: &Q,
-        repeat: Repeat,
-    ) -> Result<RetriedResponse<A>> {
-        let send = rpc::Client::unary_encoded;
-        let response = self.retry(send, method.encode(request), repeat).await?;
-        response.decode(method, repeat)
-    }
-
-    /// Like [`Client::call`] for a streaming method: sends one request and reads one response.
-    pub(crate) async fn call_once<Q, A>(
-        &self,
-        method: &Method<BidirectionalStreaming, Q, A>,
-        request: &Q,
-        repeat: Repeat,
-    ) -> Result<RetriedResponse<A>> {
-        let response = self.retry(first_of_stream, method.encode(request), repeat);
-        response.await?.decode(method, repeat)
-    }
-
-    async fn retry(
-        &self,
-        send: fn(&rpc::Client, EncodedRequest) -> BoxFuture<Bytes, Status>,
-        request: EncodedRequest,
-        repeat: Repeat,
-    ) -> Result<RetriedResponse<Bytes>> {
-        let until = Instant::now() + self.patience;
-        let mut is_repeated = false;
-        loop {
-            let rpc = self.authorized().await.map_err(|error| repeat.fail(error, is_repeated))?;
-            let response = timeout(limits::ATTEMPT_MAX, send(&rpc, request.clone())).await;
-            let status = match response {
-                Ok(Ok(body)) => return Ok(RetriedResponse { body, is_repeated }),
-                Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("the request to a member timed out"),
-            };
-            let is_over = Instant::now() >= until;
-            let kind = FailureKind::of(&status);
-            is_repeated |= kind == FailureKind::Unclear;
-            let is_refused = match kind {
-                FailureKind::Refused => true,
-                FailureKind::Outdated => is_over || !self.forget_token(),
-                FailureKind::Unsent | FailureKind::Unclear => false,
-            };
-            if is_refused {
-                return Err(repeat.fail(Error::refused(&status), is_repeated));
-            }
-            if is_over || is_repeated && repeat == Repeat::Never {
-                let error = Error::Unavailable(status.message().to_owned());
-                return Err(repeat.fail(error, is_repeated));
-            }
-            sleep(limits::RETRY_PAUSE).await;
-        }
-    }
-
-    pub(crate) fn patience(&self) -> Duration {
-        self.patience
-    }
-
-    /// Returns a gRPC client that carries the user's auth token, logging in first if necessary.
-    pub(crate) async fn authorized(&self) -> Result<rpc::Client> {
-        // With this header, a member without a leader rejects the request instead of blocking it.
-        let yes = MetadataValue::from_static("true");
-        let rpc = self.rpc.clone().with_metadata("hasleader", yes);
-        let Some(login) = &self.login else { return Ok(rpc) };
-        if !login.has_token() {
-            self.log_in(login).await?;
-        }
-        Ok(login.authorize(rpc))
-    }
-
-    /// Retries a login until it succeeds, is rejected, or the retry timeout expires.
-    async fn log_in(&self, login: &Login) -> Result<()> {
-        let until = Instant::now() + self.patience;
-        loop {
-            let cause = match timeout(limits::ATTEMPT_MAX, login.refresh(&self.rpc)).await {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(status)) if FailureKind::of(&status) == FailureKind::Refused => {
-                    return Err(Error::refused(&status));
-                }
-                Ok(Err(status)) => status.to_string(),
-                Err(_) => "the login request timed out".to_owned(),
-            };
-            if Instant::now() >= until {
-                return Err(Error::Unavailable(cause));
-            }
-            sleep(limits::RETRY_PAUSE).await;
-        }
-    }
-
-    /// Discards a rejected auth token. Returns false if the client has no user to log in as.
-    pub(crate) fn forget_token(&self) -> bool {
-        self.login.as_ref().inspect(|login| login.forget_token()).is_some()
+    /// Watches `range`, starting with the events of revision `from`.
+    pub(crate) fn watch(&self, range: pb::RangeRequest, from: i64) -> Watch {
+        Watch::range(&self.cluster, range.key, range.range_end, from)
     }
 }
 

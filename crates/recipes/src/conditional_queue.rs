@@ -16,7 +16,6 @@ use crate::error::{Error, Result};
 use crate::queue::Queue;
 use crate::session::Session;
 use crate::txn::{Condition, Txn, one, under};
-use crate::watch::Changes;
 
 /// The condition under which a [`ConditionalQueue`] releases the elements that it holds back.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,7 +141,7 @@ impl ConditionalQueue {
     /// Waits for a new or abandoned element, a release, or a change of the condition's key.
     async fn wait_for_change(&self, from: i64) -> Result<()> {
         let change_of = async |key: Option<&str>| match key {
-            Some(key) => Changes::new(self.session.client(), one(key), from).next().await.map(drop),
+            Some(key) => Ok(self.session.client().watch(one(key), from).next().await.map(drop)?),
             None => std::future::pending().await,
         };
         tokio::select! {

@@ -18,6 +18,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb::{Event, KeyValue};
+use rpc::events::is_deletion;
 
 use crate::entry::{Entry, Token, now_nanos};
 use crate::error::{Error, Result};
@@ -25,7 +26,6 @@ use crate::limits;
 use crate::lock::write_held;
 use crate::session::{Session, run_to_completion};
 use crate::txn::{Committed, Condition, Txn, one, under};
-use crate::watch::{Changes, Update, is_deletion};
 
 /// The upper bound of a revision filter that accepts all elements.
 const ANY_REVISION: i64 = 0;
@@ -241,16 +241,16 @@ impl Consumer {
     /// Waits until an element is put into the queue, or loses its consumer.
     pub(crate) async fn wait_for_element(&self, from: i64) -> Result<()> {
         let client = self.session.client();
-        let mut waiting = Changes::new(client, under(self.prefix.as_bytes()), from);
+        let mut waiting = client.watch(under(self.prefix.as_bytes()), from);
         let own = &self.held[..self.held.len() - "held/".len()];
-        let mut taken = Changes::new(client, under(own.as_bytes()), from);
+        let mut taken = client.watch(under(own.as_bytes()), from);
         loop {
             let update = tokio::select! {
                 update = waiting.next() => update,
                 update = taken.next() => update,
             };
-            match update {
-                Ok(Update::Events(events)) if !self.adds_element(&events) => {}
+            match update.map_err(Error::from) {
+                Ok(Some(response)) if !self.adds_element(&response.events) => {}
                 // Keep waiting: no element can be taken while the cluster is unavailable.
                 Err(Error::Unavailable(_)) => {}
                 update => return update.map(drop),

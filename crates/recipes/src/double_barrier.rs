@@ -14,14 +14,15 @@
 //! same.
 
 use proto::etcdserverpb as pb;
+use rpc::events::is_deletion;
+use rpc::queue::{oldest, wait_for_predecessors};
 
 use crate::client::Client;
-use crate::entry::{Entry, retry_while_alive, wait_until_empty};
+use crate::entry::{Entry, retry_while_alive};
 use crate::error::{Error, Result};
 use crate::lock::write_held;
 use crate::session::Session;
-use crate::txn::{Condition, Txn, oldest, one};
-use crate::watch::{Changes, Update, is_deletion};
+use crate::txn::{Condition, Txn, one};
 
 /// A barrier for a fixed number of processes, each of which has its own session.
 #[derive(Clone)]
@@ -77,7 +78,7 @@ impl DoubleBarrier {
 
     /// Returns the create revisions of the processes at the barrier, oldest first.
     async fn arrivals(&self, waiters: &str) -> Result<Vec<i64>> {
-        let all = pb::RangeRequest { keys_only: true, ..oldest(waiters.as_bytes()) };
+        let all = pb::RangeRequest { keys_only: true, limit: 0, ..oldest(waiters.as_bytes()) };
         let response = self.session.client().range(&all).await?;
         Ok(response.kvs.iter().map(|kv| kv.create_revision).collect())
     }
@@ -90,9 +91,9 @@ async fn wait_for_put(client: &Client, key: &str, after: i64) -> Result<i64> {
         if let Some(there) = there.filter(|kv| kv.mod_revision > after) {
             return Ok(there.mod_revision);
         }
-        let mut changes = Changes::new(client, one(key), now + 1);
-        while let Update::Events(events) = changes.next().await? {
-            let put = events.iter().find(|event| !is_deletion(event));
+        let mut changes = client.watch(one(key), now + 1);
+        while let Some(response) = changes.next().await? {
+            let put = response.events.iter().find(|event| !is_deletion(event));
             if let Some(kv) = put.and_then(|event| event.kv.as_ref()) {
                 return Ok(kv.mod_revision);
             }
@@ -106,7 +107,9 @@ impl Inside {
         let session = self.entry.session().clone();
         self.entry.leave().await?;
         let (client, waiters) = (session.client(), self.waiters.as_bytes());
-        retry_while_alive(&session, || wait_until_empty(client, waiters, Some(self.since))).await?;
+        let round =
+            || async { Ok(wait_for_predecessors(&client.cluster, waiters, self.since + 1).await?) };
+        retry_while_alive(&session, round).await?;
         let last = Txn::new().when(Condition::none_under(waiters)).delete(&self.ready);
         client.txn_idempotent(last).await.map(drop)
     }

@@ -4,14 +4,16 @@
 //! value of a candidate's key is what it proclaims.
 
 use bytes::Bytes;
+use rpc::Watch;
+use rpc::events::is_deletion;
+use rpc::queue::oldest;
 
 use crate::client::Client;
 use crate::entry::{Entry, Token};
 use crate::error::Result;
 use crate::lock::write_held;
 use crate::session::Session;
-use crate::txn::{Committed, Txn, oldest, one, under};
-use crate::watch::{Changes, Update, is_deletion};
+use crate::txn::{Committed, Txn, one, under};
 
 /// An election in which a session can be a candidate.
 #[derive(Clone)]
@@ -93,7 +95,7 @@ pub struct Observer {
     prefix: Vec<u8>,
     /// The most recently returned leader, remembered to avoid reporting it twice.
     last_leader: Option<Leader>,
-    changes: Option<Changes>,
+    changes: Option<Watch>,
 }
 
 impl Observer {
@@ -109,7 +111,7 @@ impl Observer {
                     Some(first) => one(&first.key),
                     None => under(&self.prefix),
                 };
-                self.changes = Some(Changes::new(&self.client, watched, now + 1));
+                self.changes = Some(self.client.watch(watched, now + 1));
                 let Some(now) = first.map(leader) else { continue };
                 if self.last_leader.as_ref() != Some(&now) {
                     self.last_leader = Some(now.clone());
@@ -117,13 +119,13 @@ impl Observer {
                 }
                 continue;
             };
-            let Update::Events(events) = changes.next().await? else {
+            let Some(response) = changes.next().await? else {
                 self.changes = None;
                 continue;
             };
             // Only a new value of the same leader comes from the event. Otherwise read the keys
             // again.
-            let last = events.into_iter().next_back();
+            let last = response.events.into_iter().next_back();
             match (last, &self.last_leader) {
                 (Some(event), Some(last_leader)) if !is_deletion(&event) => {
                     let Some(now) = event.kv.map(leader) else { continue };

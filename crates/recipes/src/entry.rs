@@ -1,30 +1,19 @@
-//! Keys that a session owns, and the wait queue that locks and elections build from such keys.
-//!
-//! ```text
-//!  NAME/694d5e5b63a74f31   has the lowest create revision, so it holds the lock
-//!  NAME/694d5e5b63a74f35   waits only for the deletion of ...31
-//!  NAME/694d5e5b63a74f38   waits only for the deletion of ...35
-//! ```
+//! Keys that a session owns, such as its place in the [queue](rpc::queue) of a lock.
 //!
 //! *Invariants.* Dropping an entry, for example by cancelling a wait, deletes its key at once
 //! instead of when the lease expires. Each entry writes its key, and each request to delete the
 //! key names one version of it. So a request that is applied late never ends a later hold.
-//!
-//! *Contract.* `client/v3/concurrency/key.go` of etcd v3.7.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use proto::etcdserverpb as pb;
-use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use rpc::queue;
 use tokio::time::sleep;
 
-use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::session::{Name, Session, run_to_completion};
-use crate::txn::{Condition, Txn, bytes, one, under};
-use crate::watch::{Changes, Update, is_deletion};
+use crate::txn::{Condition, Txn, bytes, one};
 
 /// A key that is attached to a session's lease, and deleted when this value is dropped.
 pub(crate) struct Entry {
@@ -67,7 +56,7 @@ impl Entry {
         prefix: &[u8],
         value: &[u8],
     ) -> Result<Entry> {
-        let key = [prefix, format!("{:x}", session.lease()).as_bytes()].concat();
+        let key = queue::key(prefix, session.lease());
         let name = session.name(&key).await?;
         let entry = Entry::create(name, value, Txn::new()).await?;
         entry.ok_or_else(|| foreign_key_error(&key))
@@ -75,7 +64,7 @@ impl Entry {
 
     /// Like `of_session` with an empty value, but returns `None` if another task uses the key.
     pub(crate) async fn try_of_session(session: &Session, prefix: &[u8]) -> Result<Option<Entry>> {
-        let key = [prefix, format!("{:x}", session.lease()).as_bytes()].concat();
+        let key = queue::key(prefix, session.lease());
         let Some(name) = session.try_name(&key) else { return Ok(None) };
         let entry = Entry::create(name, b"", Txn::new()).await?;
         entry.ok_or_else(|| foreign_key_error(&key)).map(Some)
@@ -165,15 +154,13 @@ impl Entry {
 
     /// Waits until no older key exists under `prefix`, then checks that this key still exists.
     pub(crate) async fn wait_for_turn(&self, prefix: &[u8]) -> Result<()> {
-        let client = self.session.client();
+        let cluster = &self.session.client().cluster;
         // Retry through outages: the place in the queue is valid for as long as the session is.
-        retry_while_alive(&self.session, || {
-            wait_until_empty(client, prefix, Some(self.revision - 1))
-        })
-        .await?;
-        let (there, _) = client.first(one(&self.key)).await?;
-        let is_there = there.is_some_and(|kv| kv.create_revision == self.revision);
-        if is_there { Ok(()) } else { Err(Error::Lost) }
+        let turn = || async {
+            queue::wait_for_predecessors(cluster, prefix, self.revision).await?;
+            Ok(queue::read_own(cluster, &self.key, self.revision).await?)
+        };
+        retry_while_alive(&self.session, turn).await?.map(drop).ok_or(Error::Lost)
     }
 
     /// Deletes the key. The deletion completes even if the caller is cancelled.
@@ -229,35 +216,4 @@ where
         }
     };
     session.unless_lost(done).await
-}
-
-/// Waits until `prefix` has no keys. With `created_max`, keys created later are ignored.
-pub(crate) async fn wait_until_empty(
-    client: &Client,
-    prefix: &[u8],
-    created_max: Option<i64>,
-) -> Result<()> {
-    loop {
-        let newest = pb::RangeRequest {
-            sort_order: SortOrder::Descend as i32,
-            sort_target: SortTarget::Create as i32,
-            max_create_revision: created_max.unwrap_or(0),
-            ..under(prefix)
-        };
-        let (Some(before), revision) = client.first(newest).await? else { return Ok(()) };
-        wait_for_deletion(client, &before.key, revision + 1).await?;
-    }
-}
-
-/// Waits until `key` is deleted at revision `from` or later. Returns false if compaction has
-/// removed that history, in which case the caller must read the key again.
-pub(crate) async fn wait_for_deletion(client: &Client, key: &[u8], from: i64) -> Result<bool> {
-    let mut changes = Changes::new(client, one(key), from);
-    loop {
-        match changes.next().await? {
-            Update::Events(events) if events.iter().any(is_deletion) => return Ok(true),
-            Update::Events(_) => {}
-            Update::Compacted => return Ok(false),
-        }
-    }
 }

@@ -1,10 +1,8 @@
 //! The errors of all recipes.
 
-use std::iter::successors;
-
 use proto::Rejected;
-use rpc::status::{ETCD_PREFIX, OUTDATED_TOKEN};
-use tonic::{Code, ConnectError, Status};
+use rpc::Failure;
+use rpc::status::Cause;
 
 /// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -36,56 +34,14 @@ pub enum Error {
     Full(usize),
 }
 
-/// The classification of a failed attempt, which decides whether the request is retried.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FailureKind {
-    /// The member rejected the request, and any other member would do the same.
-    Refused,
-    /// The request was certainly not applied, so it is safe to retry.
-    Unsent,
-    /// The request may or may not have been applied.
-    Unclear,
-    /// The auth token is no longer valid.
-    Outdated,
-}
-
-impl FailureKind {
-    pub(crate) fn of(status: &Status) -> FailureKind {
-        let text = status.message();
-        if OUTDATED_TOKEN.contains(&text) {
-            return FailureKind::Outdated;
-        }
-        // After these rejections the request had no effect, and a later attempt may succeed.
-        let is_temporary = matches!(
-            Rejected::of(text),
-            Some(Rejected::TooManyRequests | Rejected::NoLeader | Rejected::NotSupportedForLearner)
-        );
-        if is_temporary || never_connected(status) {
-            return FailureKind::Unsent;
-        }
-        match status.code() {
-            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => FailureKind::Unclear,
-            // tonic uses these codes for a broken connection; the prefix marks errors of a member.
-            Code::Unknown | Code::Internal if !text.starts_with(ETCD_PREFIX) => {
-                FailureKind::Unclear
-            }
-            _ => FailureKind::Refused,
-        }
-    }
-}
-
-/// Whether the request failed because no connection could be opened.
-fn never_connected(status: &Status) -> bool {
-    let first: &(dyn std::error::Error + 'static) = status;
-    successors(Some(first), |error| (*error).source()).any(|error| error.is::<ConnectError>())
-}
-
-impl Error {
-    /// Converts a member's rejection into an error.
-    pub(crate) fn refused(status: &Status) -> Error {
-        if Rejected::LeaseNotFound.is(status.message()) {
-            return Error::Lost;
-        }
-        Error::Refused(status.message().to_owned())
+impl From<Failure> for Error {
+    fn from(Failure { status, cause, is_unclear, .. }: Failure) -> Error {
+        let text = status.message().to_owned();
+        let error = match cause {
+            _ if Rejected::LeaseNotFound.is(&text) => Error::Lost,
+            Cause::Refused | Cause::NoToken | Cause::OutdatedToken => Error::Refused(text),
+            _ => Error::Unavailable(text),
+        };
+        if is_unclear { Error::Unclear(error.to_string()) } else { error }
     }
 }

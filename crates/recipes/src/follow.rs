@@ -2,11 +2,12 @@
 
 use proto::etcdserverpb as pb;
 pub use proto::mvccpb::{Event, KeyValue};
+use rpc::Watch;
+use rpc::events::is_deletion;
 
 use crate::client::Client;
 use crate::error::Result;
 use crate::txn::{one, under};
-use crate::watch::{Changes, Update, is_deletion};
 
 /// Follows one key, or all keys with a prefix.
 ///
@@ -15,7 +16,7 @@ use crate::watch::{Changes, Update, is_deletion};
 pub struct Follower {
     client: Client,
     range: pb::RangeRequest,
-    changes: Option<Changes>,
+    changes: Option<Watch>,
 }
 
 /// An update from a [`Follower`].
@@ -51,13 +52,12 @@ impl Follower {
             let Some(changes) = &mut self.changes else {
                 let response = self.client.range(&self.range).await?;
                 let now = response.header.map_or(0, |header| header.revision);
-                let changes = Changes::new(&self.client, self.range.clone(), now + 1);
-                self.changes = Some(changes);
+                self.changes = Some(self.client.watch(self.range.clone(), now + 1));
                 return Ok(News::State(response.kvs));
             };
             match changes.next().await? {
-                Update::Events(events) => return Ok(News::Changes(events)),
-                Update::Compacted => self.changes = None,
+                Some(response) => return Ok(News::Changes(response.events)),
+                None => self.changes = None,
             }
         }
     }

@@ -43,7 +43,6 @@ pub mod stm;
 mod tls;
 mod topic;
 mod txn;
-mod watch;
 
 pub use barrier::Barrier;
 pub use client::Client;

@@ -23,10 +23,6 @@ pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// The minimum TTL of a session. With less, a short load spike would expire the lease.
 pub const TTL_MIN: Duration = Duration::from_secs(1);
-/// How many times a lease is renewed within one TTL.
-pub(crate) const RENEWALS: u32 = 3;
-/// How many times an unanswered renewal is sent within one renewal interval.
-pub(crate) const HEDGES: u32 = 4;
 
 /// The maximum number of concurrent writes of one session. Further writes wait.
 pub const WRITES_MAX: usize = 64;

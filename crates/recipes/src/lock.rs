@@ -3,10 +3,12 @@
 //! *Contract.* `client/v3/concurrency/mutex.go` of etcd v3.7: the keys are the same. Go's mutex
 //! admits two goroutines of one session at once; here the tasks of one session take turns.
 
+use rpc::queue::oldest;
+
 use crate::entry::{Entry, Token};
 use crate::error::{Error, Result};
 use crate::session::Session;
-use crate::txn::{Committed, Txn, oldest, one};
+use crate::txn::{Committed, Txn, one};
 
 /// An exclusive and fair lock.
 #[derive(Clone)]

@@ -16,9 +16,9 @@ use std::sync::{Mutex, PoisonError};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
+use rpc::{Answer, Repeat};
 use tokio::sync::Semaphore;
 
-use crate::client::Repeat;
 use crate::entry::now_nanos;
 use crate::error::{Error, Result};
 use crate::limits;
@@ -107,8 +107,8 @@ async fn attempt(session: &Session, receipt: &mut Receipt, txn: Txn) -> Result<C
         .when(Condition::changed_at(key, receipt.revision))
         .then(Request::RequestTxn(inner.0))
         .otherwise(one(key));
-    let response = session.client().txn_raw(&outer.0, Repeat::Write).await?;
-    let (response, is_repeated) = (response.body, response.is_repeated);
+    let Answer { body: response, is_repeated } =
+        session.client().cluster.call(&rpc::kv::TXN, &outer.0, Repeat::Idempotent).await?;
     let revision = response.header.map_or(0, |header| header.revision);
     let response = response.responses.into_iter().next().and_then(|one| one.response);
     let done = match response {

@@ -15,12 +15,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
+use rpc::{Renewer, Repeat};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use crate::client::{Client, Repeat};
+use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::once::Receipts;
@@ -64,29 +64,25 @@ impl Session {
                 format!("session TTL {ttl:?} is too short; the minimum is {:?}", limits::TTL_MIN);
             return Err(Error::Invalid(text));
         }
-        let begun = Instant::now();
         let ttl = i64::try_from(ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
-        let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        // Retrying is safe: a lease whose grant response was lost simply expires.
-        let granted = client.call(&rpc::lease::LEASE_GRANT, &request, Repeat::Write).await?.body;
-        Ok(Session::start(client, granted.id, begun + seconds(granted.ttl)))
+        Ok(Session::start(client, Renewer::grant(&client.cluster, ttl).await?))
     }
 
     /// Takes over an existing lease, for example after a restart of the process within the TTL.
     /// The former owner must have stopped, or it could still release the locks of this session.
     pub async fn adopt(client: &Client, lease: i64) -> Result<Session> {
-        let begun = Instant::now();
-        let ttl = renew(client, lease).await?;
-        if ttl <= 0 {
+        let mut renewer = Renewer::new(&client.cluster, lease);
+        if renewer.once().await?.ttl <= 0 {
             return Err(Error::Lost);
         }
-        Ok(Session::start(client, lease, begun + seconds(ttl)))
+        Ok(Session::start(client, renewer))
     }
 
-    fn start(client: &Client, lease: i64, until: Instant) -> Session {
+    fn start(client: &Client, renewer: Renewer) -> Session {
+        let (lease, until) = (renewer.id, renewer.validity.end());
         let (sender, state) = watch::channel(LeaseState { until, is_over: false });
         let closing = Arc::new(Notify::new());
-        tokio::spawn(keep_alive(client.clone(), lease, sender, Arc::clone(&closing)));
+        tokio::spawn(keep_alive(client.clone(), renewer, sender, Arc::clone(&closing)));
         Session(Arc::new(Inner {
             client: client.clone(),
             lease,
@@ -196,67 +192,34 @@ pub(crate) async fn run_to_completion<T: Send + 'static>(
     }
 }
 
-fn seconds(ttl: i64) -> Duration {
-    Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
-}
-
 /// Renews the lease until it is lost, or the session is dropped.
 async fn keep_alive(
     client: Client,
-    lease: i64,
+    mut renewer: Renewer,
     state: watch::Sender<LeaseState>,
     close: Arc<Notify>,
 ) {
-    let mut until = state.borrow().until;
-    let mut pause = until.saturating_duration_since(Instant::now()) / limits::RENEWALS;
     loop {
-        let is_closed = tokio::select! {
-            () = sleep(pause) => false,
-            () = state.closed() => true,
-            () = close.notified() => true,
+        let until = renewer.validity.end();
+        let renewed = tokio::select! {
+            renewed = renewer.next(until) => Some(renewed),
+            () = state.closed() => None,
+            () = close.notified() => None,
         };
-        if is_closed {
-            // If no response arrives by the deadline, the lease expires by itself.
-            let _ = timeout_at(until, revoke(&client, lease)).await;
-            break;
+        match renewed {
+            Some(Ok(_)) if Instant::now() < until => {
+                state.send_modify(|state| state.until = renewer.validity.end());
+            }
+            Some(_) => break,
+            None => {
+                let (method, id) = (&rpc::lease::LEASE_REVOKE, renewer.id);
+                let request = pb::LeaseRevokeRequest { id };
+                // If no response arrives by the deadline, the lease expires by itself.
+                let revoked = client.cluster.call(method, &request, Repeat::Idempotent);
+                let _ = timeout_at(until, revoked).await;
+                break;
+            }
         }
-        let begun = Instant::now();
-        let Some(ttl) = renew_until(&client, lease, until, pause / limits::HEDGES).await else {
-            break;
-        };
-        until = begun + seconds(ttl);
-        pause = seconds(ttl) / limits::RENEWALS;
-        state.send_modify(|state| state.until = until);
     }
     state.send_modify(|state| state.is_over = true);
-}
-
-/// Renews a lease and returns its new TTL, or `None` if it has expired. A hung member never
-/// responds, so the request is repeated in parallel and the first response wins.
-async fn renew_until(client: &Client, lease: i64, end: Instant, between: Duration) -> Option<i64> {
-    let mut attempts = JoinSet::new();
-    while Instant::now() < end {
-        let client = client.clone();
-        attempts.spawn(async move { renew(&client, lease).await });
-        let next = end.min(Instant::now() + between);
-        match timeout_at(next, attempts.join_next()).await {
-            Ok(Some(Ok(Ok(ttl)))) => return (ttl > 0).then_some(ttl),
-            Ok(Some(Ok(Err(Error::Unavailable(_))))) => sleep(limits::RETRY_PAUSE).await,
-            Ok(_) => return None,
-            Err(_) => {}
-        }
-    }
-    None
-}
-
-async fn revoke(client: &Client, lease: i64) -> Result<()> {
-    let request = pb::LeaseRevokeRequest { id: lease };
-    client.call(&rpc::lease::LEASE_REVOKE, &request, Repeat::Write).await.map(drop)
-}
-
-/// Renews a lease once and returns its new TTL, which is 0 if the lease does not exist.
-async fn renew(client: &Client, lease: i64) -> Result<i64> {
-    let request = pb::LeaseKeepAliveRequest { id: lease };
-    let method = &rpc::lease::LEASE_KEEP_ALIVE;
-    Ok(client.call_once(method, &request, Repeat::Read).await?.body.ttl)
 }

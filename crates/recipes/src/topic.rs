@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use rpc::Watch;
 
 use crate::client::Client;
 use crate::error::Result;
 use crate::follow::value_of;
 use crate::session::Session;
 use crate::txn::{Txn, one};
-use crate::watch::{Changes, Update};
 
 /// A topic that this session publishes to.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ pub struct Topic {
 pub struct Subscriber {
     client: Client,
     key: String,
-    changes: Changes,
+    changes: Watch,
     /// Messages that arrived in one batch and have not been returned yet.
     received: VecDeque<Received>,
 }
@@ -61,7 +61,7 @@ impl Topic {
         Subscriber {
             client: client.clone(),
             key: name.to_owned(),
-            changes: Changes::new(client, one(name), number + 1),
+            changes: client.watch(one(name), number + 1),
             received: VecDeque::new(),
         }
     }
@@ -75,15 +75,15 @@ impl Subscriber {
                 return Ok(received);
             }
             match self.changes.next().await? {
-                Update::Events(events) => {
-                    let messages = events.iter().filter_map(value_of);
+                Some(response) => {
+                    let messages = response.events.iter().filter_map(value_of);
                     self.received.extend(
                         messages.map(|kv| Received::Message(kv.value.clone(), kv.mod_revision)),
                     );
                 }
-                Update::Compacted => {
+                None => {
                     let (last, now) = self.client.first(one(&self.key)).await?;
-                    self.changes = Changes::new(&self.client, one(&self.key), now + 1);
+                    self.changes = self.client.watch(one(&self.key), now + 1);
                     self.received.push_back(Received::Missed);
                     self.received
                         .extend(last.map(|kv| Received::Message(kv.value, kv.mod_revision)));

@@ -4,7 +4,6 @@ use base::key::prefix_end;
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb::KeyValue;
@@ -154,14 +153,5 @@ pub(crate) fn under(prefix: &[u8]) -> pb::RangeRequest {
         key: bytes(prefix),
         range_end: prefix_end(prefix).into(),
         ..Default::default()
-    }
-}
-
-/// Builds a range request for all keys with a prefix, sorted by create revision.
-pub(crate) fn oldest(prefix: &[u8]) -> pb::RangeRequest {
-    pb::RangeRequest {
-        sort_order: SortOrder::Ascend as i32,
-        sort_target: SortTarget::Create as i32,
-        ..under(prefix)
     }
 }

@@ -6,15 +6,17 @@
 //!
 //! *Contract.* The parts of `client/v3` of etcd v3.7 that discovery uses.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use base::key::prefix_end;
 use bytes::Bytes;
 use config::Discovery;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
-use rpc::{Connection, Credentials, Login, Responses, Target, TlsOptions};
-use tokio::time::timeout;
-use tokio_stream::StreamExt as _;
-use tonic::{Code, Status};
+use rpc::{Cluster, Credentials, Login, Repeat, Retries, Sticky, Target, TlsOptions};
+use tonic::Code;
 
 /// The reason why a request to the discovery service failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,23 +29,21 @@ pub(crate) enum Failure {
     Refused(String),
 }
 
-impl From<Status> for Failure {
-    fn from(status: Status) -> Self {
-        Self::Unavailable(rpc::status::client_text(status.code().into(), status.message()))
+impl From<rpc::Failure> for Failure {
+    fn from(rpc::Failure { status, is_login, .. }: rpc::Failure) -> Self {
+        let text = rpc::status::client_text(status.code().into(), status.message());
+        // Members use this code for a wrong user name or password.
+        let is_refused = is_login && status.code() == Code::InvalidArgument;
+        if is_refused { Self::Refused(text) } else { Self::Unavailable(text) }
     }
 }
 
-/// A client for the discovery service. It reuses its connection until a request fails.
-pub(crate) struct Service {
-    settings: Discovery,
-    /// The index of the endpoint for the next connection, modulo the number of endpoints.
-    next: usize,
-    client: Option<rpc::Client>,
-}
+/// A client for the discovery service, or the reason why its settings are invalid.
+pub(crate) struct Service(Result<Cluster, Failure>);
 
 impl Service {
     pub(crate) fn new(settings: &Discovery) -> Self {
-        Self { settings: settings.clone(), next: 0, client: None }
+        Self(cluster(settings))
     }
 
     /// Returns the value of a key, or `None` if the key does not exist.
@@ -73,8 +73,7 @@ impl Service {
     }
 
     async fn range(&mut self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Failure> {
-        let client = self.client().await?;
-        self.timed(client.unary(&rpc::kv::RANGE, &request)).await
+        Ok(self.0.clone()?.call(&rpc::kv::RANGE, &request, Repeat::Read).await?.body)
     }
 
     pub(crate) async fn put(&mut self, key: &str, value: &str) -> Result<(), Failure> {
@@ -83,87 +82,33 @@ impl Service {
             value: value.to_owned().into(),
             ..pb::PutRequest::default()
         };
-        let client = self.client().await?;
-        self.timed(client.unary(&rpc::kv::PUT, &request)).await?;
+        self.0.clone()?.call(&rpc::kv::PUT, &request, Repeat::Idempotent).await?;
         Ok(())
     }
 
     /// Watches the keys with a prefix, starting at revision `from`.
     pub(crate) async fn watch(&mut self, prefix: &str, from: i64) -> Result<Watch, Failure> {
-        let create = pb::WatchCreateRequest {
-            key: prefix.to_owned().into(),
-            range_end: prefix_end(prefix.as_bytes()).into(),
-            start_revision: from,
-            ..pb::WatchCreateRequest::default()
-        };
-        let request = pb::WatchRequest {
-            request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
-        };
-        let client = self.client().await?;
-        // The request stream must stay open for as long as the watch runs.
-        let requests = tokio_stream::once(request).chain(tokio_stream::pending());
-        let responses = self.timed(client.streaming(&rpc::watch::WATCH, requests)).await?;
-        // A later request means that the watch has failed, so it should use a new connection.
-        self.client = None;
-        Ok(Watch(responses))
-    }
-
-    /// Runs a request with the request timeout. After a failure, the next endpoint is used.
-    async fn timed<T>(
-        &mut self,
-        call: impl Future<Output = Result<T, Status>>,
-    ) -> Result<T, Failure> {
-        let response = match timeout(self.settings.request_timeout, call).await {
-            Ok(response) => response.map_err(Failure::from),
-            Err(_) => Err(deadline()),
-        };
-        if response.is_err() {
-            self.client = None;
-        }
-        response
-    }
-
-    /// Returns the current connection, or connects to the first endpoint that accepts.
-    async fn client(&mut self) -> Result<rpc::Client, Failure> {
-        if let Some(client) = &self.client {
-            return Ok(client.clone());
-        }
-        let mut last = deadline();
-        for _ in 0..self.settings.endpoints.len() {
-            let endpoint = &self.settings.endpoints[self.next % self.settings.endpoints.len()];
-            self.next += 1;
-            match connect(&self.settings, endpoint).await {
-                Ok(client) => {
-                    self.client = Some(client.clone());
-                    return Ok(client);
-                }
-                Err(Failure::Refused(text)) => return Err(Failure::Refused(text)),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        let mut cluster = self.0.clone()?;
+        // After any failure, the caller logs it and reads the keys again.
+        cluster.retries.patience = Duration::ZERO;
+        let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()).into());
+        Ok(Watch(rpc::Watch::range(&cluster, key, range_end, from)))
     }
 }
 
 /// A watch on the registrations of members.
-pub(crate) struct Watch(Responses<pb::WatchResponse>);
+pub(crate) struct Watch(rpc::Watch);
 
 impl Watch {
     /// Waits for the next changed keys.
     pub(crate) async fn next(&mut self) -> Result<Vec<KeyValue>, Failure> {
-        let ended =
-            || Failure::Unavailable("the discovery service closed the watch stream".to_owned());
-        let response = self.0.message().await?.ok_or_else(ended)?;
-        if response.canceled {
-            let reason = &response.cancel_reason;
-            return Err(Failure::Unavailable(format!("the watch was cancelled: {reason}")));
-        }
+        let compacted = || Failure::Unavailable(Rejected::Compacted.to_string());
+        let response = self.0.next().await?.ok_or_else(compacted)?;
         Ok(response.events.into_iter().filter_map(|event| event.kv).collect())
     }
 }
 
-/// Connects to one endpoint and logs in.
-async fn connect(settings: &Discovery, endpoint: &str) -> Result<rpc::Client, Failure> {
+fn cluster(settings: &Discovery) -> Result<Cluster, Failure> {
     let tls = TlsOptions {
         cert: settings.cert.clone(),
         key: settings.key.clone(),
@@ -172,23 +117,23 @@ async fn connect(settings: &Discovery, endpoint: &str) -> Result<rpc::Client, Fa
         insecure_transport: settings.insecure_transport,
         insecure_skip_tls_verify: settings.insecure_skip_tls_verify,
     };
-    let target = Target::parse(endpoint, &tls, &process::tls::report())
-        .map_err(|error| Failure::Refused(error.to_string()))?;
-    let options = rpc::http2(Some(settings.keepalive_time), settings.keepalive_timeout);
-    let (connection, _) = Connection::open(&target, &options, settings.dial_timeout)
-        .await
-        .map_err(|error| Failure::Unavailable(format!("{endpoint}: {error}")))?;
-    let client = connection.into_client();
-    let Some((user, password)) = credentials(settings) else { return Ok(client) };
-    let login = Login::new(Credentials::password(user, password));
-    match timeout(settings.request_timeout, login.refresh(&client)).await.map_err(|_| deadline())? {
-        Ok(()) => Ok(login.authorize(client)),
-        // Members use this code for a wrong user name or password.
-        Err(status) if status.code() == Code::InvalidArgument => {
-            Err(Failure::Refused(Failure::from(status).to_string()))
-        }
-        Err(status) => Err(status.into()),
+    let target = move |endpoint: &str| Target::parse(endpoint, &tls, &process::tls::report());
+    if let Some(Err(error)) = settings.endpoints.first().map(|endpoint| target(endpoint)) {
+        return Err(Failure::Refused(error.to_string()));
     }
+    let options = rpc::http2(Some(settings.keepalive_time), settings.keepalive_timeout);
+    let members = Sticky::new(settings.endpoints.clone(), target, options, settings.dial_timeout);
+    let login = credentials(settings).map(|(user, password)| Credentials::password(user, password));
+    let time_max = settings.request_timeout;
+    Ok(Cluster {
+        members: Arc::new(members),
+        login: login.map(Login::new).map(Arc::new),
+        retries: Retries {
+            attempt_time_max: time_max,
+            login_time_max: time_max,
+            ..Retries::GO_CLIENT
+        },
+    })
 }
 
 /// Returns the user and password if both are set. `--discovery-user` may be `USER:PASSWORD`.
@@ -199,10 +144,6 @@ fn credentials(settings: &Discovery) -> Option<(String, String)> {
     };
     let is_complete = !user.is_empty() && !password.is_empty();
     is_complete.then(|| (user.to_owned(), password.to_owned()))
-}
-
-fn deadline() -> Failure {
-    Failure::Unavailable("context deadline exceeded".to_owned())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@
 //! functions return boxed futures, because a crate that awaits another crate's `async fn` compiles
 //! that function again.
 //!
-//! *Absent.* Retries and deadlines, which differ between callers.
+//! *Absent.* Logins and retries, which [`Cluster`](crate::Cluster) adds.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -57,7 +57,7 @@ impl Client {
             Box::pin(async move {
                 std::future::poll_fn(|context| channel.poll_ready(context))
                     .await
-                    .map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+                    .map_err(|error| tonic::ConnectError(error.into()))?;
                 Ok(channel.call(request).await?)
             })
         })
@@ -87,6 +87,13 @@ impl Client {
     pub fn with_metadata(mut self, key: &'static str, value: MetadataValue<Ascii>) -> Client {
         self.metadata.insert(key, value);
         self
+    }
+
+    /// Makes a member without a leader reject this client's calls and end its streams, instead of
+    /// falling silent.
+    #[must_use]
+    pub fn needing_leader(self) -> Client {
+        self.with_metadata("hasleader", MetadataValue::from_static("true"))
     }
 
     /// Sends a request, and returns the response.

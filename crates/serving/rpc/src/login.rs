@@ -1,5 +1,6 @@
 //! Logs in to a cluster, and attaches the resulting auth token to requests.
 
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use proto::Rejected;
@@ -43,17 +44,30 @@ impl Credentials {
 pub struct Login {
     credentials: Credentials,
     token: Mutex<Option<MetadataValue<Ascii>>>,
+    /// Whether a request must log in before it is sent.
+    is_due: AtomicBool,
+    /// Whether a stream has broken, and none has logged in for that reason yet.
+    is_doubted: AtomicBool,
 }
 
 impl Login {
-    /// Creates a login that has no token until [`Login::refresh`] is called.
+    /// Creates a login without a token. A [`Cluster`](crate::Cluster) logs in before it sends.
     pub fn new(credentials: Credentials) -> Login {
-        Login { credentials, token: Mutex::default() }
+        Login { is_due: true.into(), ..Login::on_demand(credentials) }
+    }
+
+    /// Like [`Login::new`], but a cluster logs in only when its caller or a member demands that.
+    /// A login needs a quorum, and some calls need neither.
+    pub fn on_demand(credentials: Credentials) -> Login {
+        let (token, is_due, is_doubted) = Default::default();
+        Login { credentials, token, is_due, is_doubted }
     }
 
     /// Obtains a new token, with a single attempt and no timeout. If the cluster has
-    /// authentication disabled, this succeeds and leaves the login without a token.
-    pub async fn refresh(&self, client: &Client) -> Result<(), Status> {
+    /// authentication disabled, this succeeds and leaves the login without a token. Returns
+    /// whether it took the literal password.
+    pub async fn refresh(&self, client: &Client) -> Result<bool, Status> {
+        let mut is_literal = false;
         let token = match self.credentials.clone() {
             Credentials::Token(token) => token,
             Credentials::Password { user: name, password, literal } => {
@@ -62,7 +76,7 @@ impl Login {
                 if let Some(literal) = literal
                     && response.as_ref().is_err_and(|it| Rejected::AuthFailed.is(it.message()))
                 {
-                    request.password = literal;
+                    (request.password, is_literal) = (literal, true);
                     response = client.unary(&crate::auth::AUTHENTICATE, &request).await;
                 }
                 match response {
@@ -74,7 +88,8 @@ impl Login {
         };
         let invalid = |_| Status::invalid_argument("the auth token is not a valid header value");
         *self.token() = (!token.is_empty()).then(|| token.parse()).transpose().map_err(invalid)?;
-        Ok(())
+        self.is_due.store(false, SeqCst);
+        Ok(is_literal)
     }
 
     /// Makes `client` send the current token, if there is one, with every request.
@@ -86,13 +101,8 @@ impl Login {
     }
 
     /// Whether [`Login::refresh`] can replace a token that a member has rejected.
-    pub fn is_renewable(&self) -> bool {
+    pub(crate) fn is_renewable(&self) -> bool {
         matches!(self.credentials, Credentials::Password { .. })
-    }
-
-    /// Whether the login currently holds a token.
-    pub fn has_token(&self) -> bool {
-        self.token().is_some()
     }
 
     /// The token that [`Login::authorize`] would send now.
@@ -100,9 +110,16 @@ impl Login {
         self.token().clone()
     }
 
-    /// Discards the current token.
-    pub fn forget_token(&self) {
-        *self.token() = None;
+    pub(crate) fn is_due(&self) -> bool {
+        self.is_due.load(SeqCst)
+    }
+
+    pub(crate) fn doubt(&self) {
+        self.is_doubted.store(true, SeqCst);
+    }
+
+    pub(crate) fn take_doubt(&self) -> bool {
+        self.is_doubted.swap(false, SeqCst)
     }
 
     fn token(&self) -> MutexGuard<'_, Option<MetadataValue<Ascii>>> {

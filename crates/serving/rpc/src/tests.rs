@@ -1,5 +1,7 @@
 //! Tests the encoding of requests and the decoding of responses, over a mock transport.
 
+mod failover;
+
 use std::sync::{Arc, Mutex};
 
 use bytes::{BufMut as _, Bytes};
@@ -135,7 +137,7 @@ async fn a_login_holds_a_token_only_while_authentication_is_enabled() {
         response(vec![], Code::FailedPrecondition, "etcdserver: authentication is not enabled")
     });
     login.refresh(&disabled).await.unwrap();
-    assert!(!login.has_token());
+    assert_eq!(login.current_token(), None);
 }
 
 #[test]

@@ -22,7 +22,6 @@ pub(crate) struct Endpoint {
 pub(crate) struct User {
     pub(crate) name: String,
     pub(crate) password: String,
-    /// The auth token; empty if authentication is disabled.
     pub(crate) token: String,
 }
 
@@ -32,7 +31,7 @@ impl Endpoint {
     }
 
     pub(crate) fn token(&self) -> Option<&str> {
-        self.user.as_ref().map(|user| &*user.token).filter(|token| !token.is_empty())
+        self.user.as_ref().map(|user| &*user.token)
     }
 
     /// Creates a channel, which connects when its first request is sent.

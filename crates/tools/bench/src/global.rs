@@ -8,9 +8,8 @@ use cli::command::Call;
 use cli::failure::{Failure, Outcome, bad_args, fail};
 use cli::flag::{Flag, Kind};
 use cli::password;
-use proto::Rejected;
 use proto::etcdserverpb as pb;
-use rpc::{Target, TlsOptions};
+use rpc::{Credentials, Login, Target, TlsOptions};
 use tonic::Status;
 
 use crate::endpoint::{Endpoint, User};
@@ -111,21 +110,13 @@ impl Settings {
             None => (user.to_owned(), password::prompt_for_login("Password: ")?),
         };
         let client = self.endpoints[0].client().map_err(rpc_failure)?;
-        let mut request = pb::AuthenticateRequest { name, password };
-        let mut response = client.unary(&rpc::auth::AUTHENTICATE, &request).await;
-        if let Some(literal) = literal
-            && response.as_ref().is_err_and(|it| Rejected::AuthFailed.is(it.message()))
-        {
-            request.password = literal;
-            response = client.unary(&rpc::auth::AUTHENTICATE, &request).await;
-        }
-        let pb::AuthenticateRequest { name, password } = request;
-        let token = match response {
-            Ok(response) => response.token,
-            Err(status) if Rejected::AuthNotEnabled.is(status.message()) => return Ok(None),
-            Err(status) => return Err(rpc_failure(status)),
-        };
-        Ok(Some(User { name, password, token }))
+        let (user, shown) = (name.clone(), password.clone());
+        let login =
+            Login::new(Credentials::Password { user, password: shown, literal: literal.clone() });
+        let is_literal = login.refresh(&client).await.map_err(rpc_failure)?;
+        let password = literal.filter(|_| is_literal).unwrap_or(password);
+        let token = login.current_token().and_then(|token| Some(token.to_str().ok()?.to_owned()));
+        Ok(token.map(|token| User { name, password, token }))
     }
 
     /// The client URLs of all voting members; never empty.

@@ -16,14 +16,13 @@ use http::{Response, StatusCode, header};
 use prost::Message;
 use proto::etcdserverpb::{AuthenticateRequest, WatchResponse};
 use proto::json::{self, Form, Method, Writer};
-use rpc::status::OUTDATED_TOKEN;
-use rpc::{Client, EncodedRequest};
+use rpc::status::{Cause, of_cancel_reason};
+use rpc::{Client, EncodedRequest, Repeat};
 use tokio::sync::mpsc;
-use tonic::metadata::MetadataValue;
 use tonic::{Status, Streaming};
 use webapp::read_only;
 
-use crate::cluster::{Cluster, Effect, Identity};
+use crate::cluster::{Cluster, Identity};
 use crate::overview::Overview;
 
 /// The number of lines of a stream that may be queued for the browser.
@@ -81,9 +80,9 @@ async fn unary(
     Ok(response.into())
 }
 
-fn effect(method: &Method, request: &[u8]) -> Effect {
+fn effect(method: &Method, request: &[u8]) -> Repeat {
     let is_read = method.path == SNAPSHOT || read_only::check(method, request).is_ok();
-    if is_read { Effect::Reads } else { Effect::MayWrite }
+    if is_read { Repeat::Read } else { Repeat::Never }
 }
 
 /// The encoded responses of a streaming call.
@@ -108,7 +107,7 @@ impl Messages {
         // A member that is cut off from the leader then ends the stream instead of going silent.
         // A snapshot is most needed when the quorum is lost.
         if path != SNAPSHOT {
-            client = client.with_metadata("hasleader", MetadataValue::from_static("true"));
+            client = client.needing_leader();
         }
         let is_watch = path == rpc::watch::WATCH.path();
         Box::pin(async move {
@@ -116,9 +115,9 @@ impl Messages {
             let first = rest.message().await?;
             if let Some(first) = first.clone().filter(|_| is_watch) {
                 // A watch reports an outdated token in a message, not in the call's status.
-                let reason = decode::<WatchResponse>(first)?.cancel_reason;
-                if let Some(text) = OUTDATED_TOKEN.iter().find(|text| reason.ends_with(**text)) {
-                    return Err(Status::unauthenticated(*text));
+                let status = of_cancel_reason(&decode::<WatchResponse>(first)?.cancel_reason);
+                if Cause::of(&status) == Cause::OutdatedToken {
+                    return Err(Status::unauthenticated(status.message()));
                 }
             }
             Ok(Self::Member { first, rest })

@@ -1,15 +1,9 @@
-//! Sends a command's requests to the members, with its deadline and retries, and words errors as
-//! the Go client does.
+//! Connects a command to its members, applies its deadline, and words errors as the Go client does.
 //!
-//! *Invariants.* A request that changes state is resent only after an error that proves it had no
-//! effect: an outdated token, or a learner's rejection. An idempotent request is also resent while
-//! members are unavailable. Retries stop after [`ATTEMPTS_MAX`] attempts or at the deadline.
-//! A long-running command reopens a broken stream if [`Client::can_recover`] from its error, after
-//! [`Client::recover`].
+//! *Absent.* Logins and retries, which [`rpc::Cluster`] makes, and the choice of an endpoint, which
+//! [`rpc::Pool`] makes.
 //!
-//! *Absent.* Connecting and choosing an endpoint, which [`rpc::Pool`] does.
-//!
-//! *Contract.* `client/v3/client.go`, `retry.go` and `retry_interceptor.go` of etcd v3.7.
+//! *Contract.* `client/v3/client.go` of etcd v3.7.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,25 +12,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cli::failure::{self, Failure, Outcome};
-use rpc::status::{Retry, client_text, grpc_text};
+use rpc::status::{Cause, client_text, grpc_text};
 use rpc::{
-    BidirectionalStreaming, ConnectError, EncodedRequest, Login, Method, Pool, Responses,
-    ServerStreaming, Target, Unary,
+    Balanced, Cluster, ConnectError, EncodedRequest, Login, Method, Pool, Repeat, Responses,
+    Retries, ServerStreaming, Target, Unary,
 };
 use tokio::time::Instant;
-use tokio_stream::Stream;
-use tonic::codegen::BoxFuture;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use super::global::{Settings, log_line};
-
-/// The maximum number of attempts of one request.
-const ATTEMPTS_MAX: usize = 100;
-/// The pause after a request has been tried on a majority of the endpoints.
-const RETRY_INTERVAL: Duration = Duration::from_millis(25);
-/// The pause before a long-running command logs in again and reopens a stream.
-const RECOVERY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The default size limit of a request; `--max-request-bytes` overrides it.
 const SEND_BYTES_MAX: usize = 2 << 20;
@@ -56,6 +41,17 @@ impl From<Status> for RequestError {
     fn from(status: Status) -> RequestError {
         RequestError::Status(Box::new(too_large(&status).unwrap_or(status)))
     }
+}
+
+impl From<rpc::Failure> for RequestError {
+    fn from(failure: rpc::Failure) -> RequestError {
+        failure.status.into()
+    }
+}
+
+/// Fails the command with the error of a request.
+pub(crate) fn failed(failure: rpc::Failure) -> Failure {
+    RequestError::from(failure).into()
 }
 
 /// Rewords tonic's error for an oversized response to match that of grpc-go.
@@ -79,9 +75,7 @@ impl fmt::Display for RequestError {
 impl RequestError {
     /// Whether a retry, possibly on another member, may succeed.
     pub(crate) fn is_transient(&self) -> bool {
-        use Code::{Aborted, Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
-        matches!(self, RequestError::Status(status) if matches!(explore::code_of(status),
-            Unavailable | Internal | Unknown | Aborted | Cancelled | DeadlineExceeded))
+        matches!(self, RequestError::Status(status) if Cause::of(status).is_transient())
     }
 
     /// Whether the request failed because no member was available in time.
@@ -95,7 +89,7 @@ impl RequestError {
     /// Whether the error proves that the request had no effect. "Database space exceeded" does not:
     /// etcd applies the write that crosses the quota, and still returns that error.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, RequestError::Status(status) if explore::is_refusal(status))
+        matches!(self, RequestError::Status(status) if rpc::status::is_refusal(status))
     }
 
     /// Whether the cluster or the client has rejected a message for its size.
@@ -137,17 +131,9 @@ pub(crate) struct Client {
     pool: Arc<Pool>,
     /// The gRPC client that sends through `pool`.
     rpc: rpc::Client,
-    /// The number of endpoints.
-    endpoints: usize,
-    login: Option<Login>,
-    dial_timeout: Duration,
+    pub(crate) cluster: Cluster,
     deadline: Option<Instant>,
 }
-
-/// A function that sends a request once.
-type Attempt<T> = fn(&rpc::Client, EncodedRequest) -> BoxFuture<T, Status>;
-
-const UNARY: Attempt<Bytes> = rpc::Client::unary_encoded;
 
 impl Client {
     /// Connects for a short command, whose deadline is `--command-timeout`.
@@ -207,24 +193,21 @@ impl Client {
             .with_request_bytes_max(settings.send_bytes_max.unwrap_or(SEND_BYTES_MAX))
             .with_response_bytes_max(settings.receive_bytes_max.unwrap_or(RECEIVE_BYTES_MAX));
         let credentials = crate::login_of(settings.credentials.clone(), &settings.tls);
-        let (login, dial_timeout) = (credentials.map(Login::new), settings.dial_timeout);
-        Ok(Client { pool, rpc, endpoints: endpoints.len(), login, dial_timeout, deadline })
+        let login_time_max =
+            if settings.dial_timeout.is_zero() { Duration::MAX } else { settings.dial_timeout };
+        let cluster = Cluster {
+            members: Arc::new(Balanced { client: rpc.clone(), endpoints: endpoints.len() }),
+            login: credentials.map(Login::on_demand).map(Arc::new),
+            retries: Retries { login_time_max, ..Retries::GO_CLIENT },
+        };
+        Ok(Client { pool, rpc, cluster, deadline })
     }
 
     /// Obtains the auth token for all requests, if a user was given. Retries until
     /// `--dial-timeout` while members are unavailable.
     pub(crate) async fn log_in(&self) -> Result<(), RequestError> {
-        let Some(login) = &self.login else { return Ok(()) };
-        let deadline = (!self.dial_timeout.is_zero()).then(|| Instant::now() + self.dial_timeout);
-        for _ in 1..ATTEMPTS_MAX {
-            match self.attempt(deadline, login.refresh(&self.rpc())).await {
-                Err(error) if error.is_transient() => {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-                result => return result,
-            }
-        }
-        self.attempt(deadline, login.refresh(&self.rpc())).await
+        let deadline = Instant::now().checked_add(self.cluster.retries.login_time_max);
+        self.until(deadline, self.cluster.log_in()).await
     }
 
     /// Fails unless a member accepts a connection within `timeout`.
@@ -233,54 +216,16 @@ impl Client {
             self.pool.connected().await;
             Ok(())
         };
-        self.attempt(Some(Instant::now() + timeout), connected).await
-    }
-
-    /// Logs in during a long-running command, and waits for as long as no member is available.
-    async fn log_in_again(&self) -> Result<(), RequestError> {
-        loop {
-            match self.log_in().await {
-                Err(error) if self.can_recover(&error) => tokio::time::sleep(RECOVERY_PAUSE).await,
-                result => return result,
-            }
-        }
-    }
-
-    /// Whether a later attempt, another member or a new login may end `error`. This is the rule by
-    /// which every long-running command continues.
-    pub(crate) fn can_recover(&self, error: &RequestError) -> bool {
-        let RequestError::Status(status) = error else { return true };
-        match Retry::of(status, self.login.as_ref()) {
-            Retry::AfterLogin => true,
-            Retry::Elsewhere if self.endpoints > 1 => true,
-            _ => error.is_transient(),
-        }
-    }
-
-    /// Prepares to reopen a broken stream. The token may have expired, or be known only to a member
-    /// that is down, so this gets a new one. Fails only if a member rejects the login.
-    pub(crate) async fn recover(&self) -> Result<(), RequestError> {
-        tokio::time::sleep(RECOVERY_PAUSE).await;
-        self.log_in_again().await
+        self.until(Some(Instant::now() + timeout), connected).await
     }
 
     /// Returns a gRPC client that sends the API version and the auth token with each request.
     pub(crate) fn rpc(&self) -> rpc::Client {
         let rpc = self.rpc.clone();
-        match &self.login {
+        match &self.cluster.login {
             Some(login) => login.authorize(rpc),
             None => rpc,
         }
-    }
-
-    /// Opens a bidirectional stream, which the member ends if it loses contact with the leader.
-    pub(crate) async fn open<Q: 'static, A>(
-        &self,
-        method: &Method<BidirectionalStreaming, Q, A>,
-        requests: impl Stream<Item = Q> + Send + 'static,
-    ) -> Result<Responses<A>, RequestError> {
-        let rpc = self.rpc().with_metadata("hasleader", MetadataValue::from_static("true"));
-        Ok(rpc.streaming(method, requests).await?)
     }
 
     /// Sends a request that may change state. It is resent only if it certainly had no effect.
@@ -289,8 +234,7 @@ impl Client {
         method: &Method<Unary, Q, A>,
         request: &Q,
     ) -> Result<A, RequestError> {
-        let sent = self.repeat(UNARY, method.encode(request), false);
-        Ok(method.decode(sent.await?)?)
+        Ok(self.until(self.deadline, self.cluster.call(method, request, Repeat::Never)).await?.body)
     }
 
     /// Sends a request that is harmless to apply twice, such as a read, a lease grant or a lease
@@ -300,8 +244,7 @@ impl Client {
         method: &Method<Unary, Q, A>,
         request: &Q,
     ) -> Result<A, RequestError> {
-        let sent = self.repeat(UNARY, method.encode(request), true);
-        Ok(method.decode(sent.await?)?)
+        Ok(method.decode(self.send_encoded(method.encode(request)).await?)?)
     }
 
     /// Like [`Client::send_repeatable`], for a request and a response that are encoded.
@@ -309,7 +252,10 @@ impl Client {
         &self,
         request: EncodedRequest,
     ) -> Result<Bytes, RequestError> {
-        self.repeat(UNARY, request, true).await
+        Ok(self
+            .until(self.deadline, self.cluster.call_encoded(request, Repeat::Idempotent))
+            .await?
+            .body)
     }
 
     /// Opens a response stream, retrying as [`Client::send`] does until the stream has started.
@@ -318,50 +264,17 @@ impl Client {
         method: &Method<ServerStreaming, Q, A>,
         request: &Q,
     ) -> Result<Responses<A>, RequestError> {
-        let send = rpc::Client::streaming_encoded;
-        let sent = self.repeat(send, method.encode(request), false);
-        Ok(Responses::new(method, sent.await?))
+        let request = method.encode(request);
+        let send = |client: rpc::Client| client.streaming_encoded(request.clone());
+        let started = self.until(self.deadline, self.cluster.run(Repeat::Never, &send)).await?;
+        Ok(Responses::new(method, started.body))
     }
 
-    async fn repeat<T>(
-        &self,
-        send: Attempt<T>,
-        request: EncodedRequest,
-        is_repeatable: bool,
-    ) -> Result<T, RequestError> {
-        // Pause only after a majority of the endpoints has been tried.
-        let majority = self.endpoints / 2 + 1;
-        for attempt in 1.. {
-            let sent = self.attempt(self.deadline, send(&self.rpc(), request.clone()));
-            let error = match sent.await {
-                Err(RequestError::Status(status)) if attempt < ATTEMPTS_MAX => status,
-                result => return result,
-            };
-            match Retry::of(&error, self.login.as_ref()) {
-                Retry::AfterLogin if self.deadline.is_none() => self.log_in_again().await?,
-                Retry::AfterLogin => self.log_in().await?,
-                Retry::Elsewhere if self.endpoints > 1 => {}
-                // Learners of older releases use this code, for which the Go client repeats reads.
-                Retry::Elsewhere if is_repeatable && error.code() == Code::Unavailable => {}
-                Retry::IfRepeatable if is_repeatable => {}
-                _ => return Err(RequestError::Status(error)),
-            }
-            if attempt % majority == 0 {
-                let pause = async {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                    Ok(())
-                };
-                within(self.deadline, pause).await?;
-            }
-        }
-        Err(RequestError::Deadline)
-    }
-
-    /// Runs one attempt of a request. After a timeout, reports why no member could be reached.
-    async fn attempt<T>(
+    /// Runs a request until `deadline`. After a timeout, reports why no member could be reached.
+    async fn until<T>(
         &self,
         deadline: Option<Instant>,
-        request: impl Future<Output = Result<T, Status>>,
+        request: impl Future<Output = Result<T, rpc::Failure>>,
     ) -> Result<T, RequestError> {
         let response = within(deadline, async { Ok(request.await?) }).await;
         if let Err(RequestError::Deadline) = response {

@@ -7,8 +7,6 @@
 //!
 //! *Contract.* `command/elect_command.go` and `client/v3/concurrency/election.go` of etcd v3.7.
 
-use std::fmt::Display;
-use std::rc::Rc;
 use std::time::Duration;
 
 use base::key::prefix_end;
@@ -19,15 +17,14 @@ use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb::KeyValue;
+use rpc::events::is_deletion;
+use rpc::{Watch, queue};
 
-use super::client::Client;
-use super::events::{Ended, Follower};
+use super::client::{Client, RequestError};
 use super::global::{self, Settings};
 use super::hint;
 use super::print::{Output, Printer};
-use super::session::{
-    Interrupts, Session, TTL_DEFAULT, create_revision, fail, first_created, is_deletion, operation,
-};
+use super::session::{Interrupts, Session, TTL_DEFAULT, create_revision, fail, operation};
 
 /// The error when the lease of a candidate or a leader expires.
 const EXPIRED: &str = "elect: session expired";
@@ -122,7 +119,7 @@ async fn win(
 /// Prints every new leader, and every change of the leader's proposal.
 async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome {
     let prefix = &[name, b"/"].concat();
-    let client = Rc::new(Client::connect_unbounded(&settings).await?);
+    let client = Client::connect_unbounded(&settings).await?;
     // After a compaction, the search finds the same leader again.
     let mut shown = 0;
     let mut show_once = |header, leader: KeyValue| {
@@ -132,29 +129,18 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
         if is_new { printer.print(&Output::Get(response)) } else { Ok(()) }
     };
     loop {
-        let response = client.send_repeatable(&rpc::kv::RANGE, &first_created(prefix)).await;
+        let response = client.send_repeatable(&rpc::kv::RANGE, &queue::oldest(prefix)).await;
         let response = response.map_err(observer_lost)?;
-        let mut header = response.header.unwrap_or_default();
-        let leader = match response.kvs.into_iter().next() {
-            Some(leader) => leader,
-            None => match first_put(&client, prefix, header.revision).await {
-                Ok((of, leader)) => {
-                    header = of;
-                    leader
-                }
-                Err(Ended::Compacted) => continue,
-                Err(ended) => return Err(observer_lost(ended)),
-            },
+        let header = response.header.unwrap_or_default();
+        let found = match response.kvs.into_iter().next() {
+            Some(leader) => Some((header, leader)),
+            None => first_put(&client, prefix, header.revision).await?,
         };
+        let Some((header, leader)) = found else { continue };
         let (key, start) = (leader.key.clone(), header.revision + 1);
         show_once(header, leader)?;
-        let mut follower = Follower::new(Rc::clone(&client), (key, Bytes::new()), start);
-        'reign: loop {
-            let response = match follower.next().await {
-                Ok(response) => response,
-                Err(Ended::Compacted) => break,
-                Err(ended) => return Err(observer_lost(ended)),
-            };
+        let mut watch = Watch::range(&client.cluster, key, Bytes::new(), start);
+        'reign: while let Some(response) = watch.next().await.map_err(observer_lost)? {
             let header = response.header.unwrap_or_default();
             for event in response.events {
                 if is_deletion(&event) {
@@ -167,26 +153,26 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
 }
 
 /// Reports the cause on a line of its own, because etcdctl's error does not name it.
-fn observer_lost(cause: impl Display) -> Failure {
-    hint::report(&format!("cannot observe the election ({cause})"));
+fn observer_lost(cause: impl Into<RequestError>) -> Failure {
+    hint::report(&format!("cannot observe the election ({})", cause.into()));
     fail("elect: observer lost")
 }
 
-/// Waits for a candidate to enter an empty queue.
+/// Waits for a candidate to enter an empty queue. Returns `None` after a compaction.
 async fn first_put(
-    client: &Rc<Client>,
+    client: &Client,
     prefix: &[u8],
     revision: i64,
-) -> Result<(pb::ResponseHeader, KeyValue), Ended> {
-    let range = (prefix.to_vec().into(), prefix_end(prefix).into());
-    let mut follower = Follower::new(Rc::clone(client), range, revision);
-    loop {
-        let response = follower.next().await?;
+) -> Outcome<Option<(pb::ResponseHeader, KeyValue)>> {
+    let (key, range_end) = (prefix.to_vec().into(), prefix_end(prefix).into());
+    let mut watch = Watch::range(&client.cluster, key, range_end, revision);
+    while let Some(response) = watch.next().await.map_err(observer_lost)? {
         let mut header = response.header.unwrap_or_default();
         let put = response.events.into_iter().find(|event| !is_deletion(event));
         if let Some(pair) = put.and_then(|event| event.kv) {
             header.revision = pair.mod_revision;
-            return Ok((header, pair));
+            return Ok(Some((header, pair)));
         }
     }
+    Ok(None)
 }

@@ -1,8 +1,5 @@
 //! `lease`: grants, revokes, inspects and renews leases.
 
-pub(crate) mod renewal;
-
-use std::rc::Rc;
 use std::time::Duration;
 
 use base::go;
@@ -11,12 +8,12 @@ use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::Rejected;
 use proto::etcdserverpb as pb;
+use rpc::{Lost, Renewer};
 use tokio::time::Instant;
 
 use super::client::{Client, RequestError};
 use super::global;
 use super::print::{Format, Output, print};
-use renewal::{Lost, Renewer, Stream, seconds};
 
 pub(crate) static LEASE: Command = Command {
     name: "lease",
@@ -135,37 +132,39 @@ async fn keep_alive(call: &mut Call) -> Outcome {
     let printer = global::printer(call);
     let not_found = || Failure::new(failure::BAD_CONNECTION, Rejected::LeaseNotFound.text());
     let client = Client::connect_unbounded(&settings).await?;
+    let mut renewer = Renewer::new(&client.cluster, id);
     if call.values.bool("once") {
         client.await_connection(settings.command_timeout).await.map_err(fail)?;
-        let mut stream = Stream::open(&client, id).await.map_err(fail)?;
-        let response = stream.renew(&client).await.map_err(fail)?;
+        let response = renewer.once().await.map_err(|failure| fail(failure.into()))?;
         if response.ttl <= 0 {
             return Err(not_found());
         }
         return printer.print(&Output::KeepAlive(response));
     }
-    let mut renewer = Renewer::new(Rc::new(client), id);
     // The lease's TTL is unknown until the first response, so wait a little longer than the dial
     // timeout.
     let mut until = Instant::now() + settings.dial_timeout + Duration::from_secs(1);
     loop {
         match renewer.next(until).await {
-            Ok((response, _)) => {
+            Ok(response) => {
                 // Nothing here relies on the lease, so keep trying for as long as it may exist.
                 // etcdctl looks at its deadline only once a second.
-                until = Instant::now() + seconds(response.ttl) + Duration::from_secs(1);
+                until = Instant::now() + renewer.validity.ttl + Duration::from_secs(1);
                 printer.print(&Output::KeepAlive(response))?;
             }
-            Err(Lost::LoginRejected(error)) => return Err(fail(error)),
+            Err(Lost::Expired(Some(last))) if last.is_login && !last.cause.is_transient() => {
+                return Err(fail(last.into()));
+            }
             Err(Lost::Ended) => {
                 if printer.format == Format::Simple {
                     print(format!("lease {id:016x} expired or revoked.\n").as_bytes())?;
                 }
                 return Err(not_found());
             }
-            Err(Lost::Expired) => {
-                let cause =
-                    renewer.last_error.map_or("no member has answered".into(), |it| it.to_string());
+            Err(Lost::Expired(last)) => {
+                let cause = last
+                    .map(RequestError::from)
+                    .map_or("no member has answered".into(), |it| it.to_string());
                 let reason = format!("lease {id:016x} was not renewed, and may expire: {cause}");
                 return Err(Failure::new(failure::BAD_CONNECTION, reason));
             }

@@ -32,7 +32,6 @@ mod doctor;
 mod downgrade;
 mod elect;
 mod endpoint;
-mod events;
 mod explore;
 #[cfg(test)]
 mod fuzz;

@@ -25,9 +25,7 @@ use self::guard::Leftovers;
 use self::patience::Patience;
 use super::global;
 use super::print::Output;
-use super::session::{
-    Interrupts, Session, TTL_DEFAULT, create_revision, fail, first_created, operation,
-};
+use super::session::{Interrupts, Session, TTL_DEFAULT, create_revision, fail, operation};
 
 const STOP_ON_LOSS: Flag =
     Flag::bool("stop-on-loss", "Stop the program before the lock can pass to another holder")
@@ -152,7 +150,7 @@ struct Held {
 /// Joins the queue and waits until this process holds the lock. Returns `None` if it gives up.
 async fn acquire(session: &Session, patience: &Patience) -> Outcome<Option<Held>> {
     let mut request = session.put_if_created_at(0, b"");
-    let read_owner = operation(Request::RequestRange(first_created(&session.prefix)));
+    let read_owner = operation(Request::RequestRange(rpc::queue::oldest(&session.prefix)));
     request.success.push(read_owner.clone());
     request.failure.push(read_owner);
     let response = patience.bound(async { Ok(session.txn(&request).await?) }).await?;
@@ -163,7 +161,7 @@ async fn acquire(session: &Session, patience: &Patience) -> Outcome<Option<Held>
         if let Some(wait) = patience.wait {
             timeout(wait, session.wait_for_predecessors(own)).await.unwrap_or(Ok(()))?;
             // Silence may also mean an outage, so only an answer shows that the lock is taken.
-            if patience.bound(session.predecessor(own)).await?.0.is_some() {
+            if patience.bound(session.has_predecessor(own)).await? {
                 return Ok(None);
             }
         }

@@ -1,40 +1,26 @@
-//! A lease that is kept alive while the command runs, and the queue of keys that `lock` and `elect`
-//! wait in.
+//! A lease that is kept alive while `lock` or `elect` runs, and its key in their
+//! [queue](rpc::queue).
 //!
-//! ```text
-//!  NAME/694d5e5b63a74f31   first in the queue (lowest create revision): the holder
-//!  NAME/694d5e5b63a74f35   waits only for the deletion of the preceding key
-//!  NAME/694d5e5b63a74f38   waits for ...35
-//! ```
+//! *Invariants.* A lease serves one hold, so a release that is applied late cannot end another.
 //!
-//! *Invariants.* The keys have the layout of the Go client's `concurrency` package, so Go programs,
-//! etcdctl and these commands share one queue. Each key is attached to the lease, so a crashed
-//! holder blocks the queue for at most the lease's TTL. A lease serves one hold, so a release that
-//! is applied late cannot end another.
-//!
-//! *Contract.* `client/v3/concurrency/{session,key}.go` of etcd v3.7.
+//! *Contract.* `client/v3/concurrency/session.go` of etcd v3.7.
 
 use std::pin::pin;
-use std::rc::Rc;
 use std::time::Duration;
 
-use base::key::prefix_end;
 use bytes::Bytes;
 use cli::command::Arg;
 use cli::failure::Outcome;
 pub(super) use cli::failure::fail;
 use cli::signals::{Signal, SignalKind, signal};
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
-use proto::mvccpb;
+use rpc::{Lost, Renewer, Validity, queue};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::client::{Client, RequestError};
-use super::events::{Ended, Follower};
+use super::client::{Client, RequestError, failed};
 use super::global::Settings;
-use super::lease::renewal::{Lost, Renewer, Validity, seconds};
 
 /// The default TTL of a session's lease, in seconds.
 pub(super) const TTL_DEFAULT: i64 = 60;
@@ -47,7 +33,7 @@ const CANCELED: &str = "context canceled";
 
 /// A lease that is kept alive, and its place in the queue of a lock or an election.
 pub(super) struct Session {
-    pub(super) client: Rc<Client>,
+    pub(super) client: Client,
     lease: i64,
     /// The prefix of all keys in the queue.
     pub(super) prefix: Arg,
@@ -60,26 +46,19 @@ pub(super) struct Session {
 impl Session {
     /// Grants a lease for the queue `name`, and keeps the lease alive in the background.
     pub(super) async fn open(settings: &Settings, name: &[u8], ttl: i64) -> Outcome<Session> {
-        let client = Rc::new(Client::connect_unbounded(settings).await?);
-        let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        let since = Instant::now();
-        let granted = client.send_repeatable(&rpc::lease::LEASE_GRANT, &request).await?;
-        let (lease, ttl) = (granted.id, seconds(granted.ttl));
-        let mut renewer = Renewer::new(Rc::clone(&client), lease);
-        let (sender, validity) = watch::channel(Some(Validity { since, ttl }));
+        let client = Client::connect_unbounded(settings).await?;
+        let mut renewer = Renewer::grant(&client.cluster, ttl).await.map_err(failed)?;
+        let (lease, ttl) = (renewer.id, renewer.validity.ttl);
+        let (sender, validity) = watch::channel(Some(renewer.validity));
         // A lease can outlast an outage, so the renewals go on after the deadline of a holder.
         tokio::task::spawn_local(async move {
-            loop {
-                match renewer.next(Instant::now() + ttl).await {
-                    Ok((_, renewed)) => sender.send_replace(Some(renewed)),
-                    Err(Lost::Ended) => break,
-                    Err(Lost::Expired | Lost::LoginRejected(_)) => continue,
-                };
+            while !matches!(renewer.next(Instant::now() + ttl).await, Err(Lost::Ended)) {
+                sender.send_replace(Some(renewer.validity));
             }
             sender.send_replace(None);
         });
         let prefix = [name, b"/"].concat();
-        let key = [&prefix, format!("{lease:x}").as_bytes()].concat().into();
+        let key = queue::key(&prefix, lease).into();
         Ok(Session { client, lease, prefix, key, validity })
     }
 
@@ -132,28 +111,14 @@ impl Session {
     /// Waits until the session's key, which was created at `revision`, has been deleted. Waits
     /// forever if the key cannot be watched, which leaves the decision to the lease.
     pub(super) async fn key_deleted(&self, revision: i64) {
-        let mut start = revision;
-        while self.wait_for_deletion(self.key.clone(), start).await.is_ok()
-            && let Ok(response) = self.read().await
+        let (cluster, mut start) = (&self.client.cluster, revision);
+        while queue::wait_for_deletion(cluster, &self.key, start).await.is_ok()
+            && let Ok(own) = queue::read_own(cluster, &self.key, revision).await
         {
-            if response.kvs.first().is_none_or(|own| own.create_revision != revision) {
-                return;
-            }
-            start = response.header.map_or(0, |header| header.revision);
+            let Some(own) = own else { return };
+            start = own.header.map_or(0, |header| header.revision);
         }
         std::future::pending().await
-    }
-
-    /// Waits for a deletion of `key` from revision `start` on, or a compaction that may hide one.
-    async fn wait_for_deletion(&self, key: Bytes, start: i64) -> Outcome {
-        let mut follower = Follower::new(Rc::clone(&self.client), (key, Bytes::new()), start);
-        loop {
-            match follower.next().await {
-                Ok(response) if !response.events.iter().any(is_deletion) => {}
-                Ok(_) | Err(Ended::Compacted) => return Ok(()),
-                Err(ended) => return Err(fail(ended)),
-            }
-        }
     }
 
     /// Runs `work`. Fails early with the message `expired` if the lease is lost, or with `CANCELED`
@@ -251,22 +216,17 @@ impl Session {
         Ok(self.client.send_repeatable(&rpc::kv::RANGE, &self.own_key()).await?)
     }
 
-    /// Reads the newest key in the queue that is older than `revision`, and the current revision.
-    pub(super) async fn predecessor(&self, revision: i64) -> Outcome<(Option<Bytes>, i64)> {
-        let mut newest = first_created(&self.prefix);
-        newest.sort_order = SortOrder::Descend as i32;
-        newest.max_create_revision = revision - 1;
-        let response = self.client.send_repeatable(&rpc::kv::RANGE, &newest).await?;
-        let now = response.header.map_or(0, |header| header.revision);
-        Ok((response.kvs.into_iter().next().map(|before| before.key), now))
+    /// Whether a key in the queue is older than `revision`.
+    pub(super) async fn has_predecessor(&self, revision: i64) -> Outcome<bool> {
+        let found = queue::predecessor(&self.client.cluster, &self.prefix, revision).await;
+        Ok(!found.map_err(failed)?.kvs.is_empty())
     }
 
     /// Waits until no key in the queue is older than `revision`.
     pub(super) async fn wait_for_predecessors(&self, revision: i64) -> Outcome {
-        while let (Some(before), now) = self.predecessor(revision).await? {
-            self.wait_for_deletion(before, now).await?;
-        }
-        Ok(())
+        queue::wait_for_predecessors(&self.client.cluster, &self.prefix, revision)
+            .await
+            .map_err(failed)
     }
 
     /// Waits until no key in the queue is older than `revision`, and reads the session's key. Fails
@@ -277,26 +237,8 @@ impl Session {
         expired: &str,
     ) -> Outcome<pb::RangeResponse> {
         self.wait_for_predecessors(revision).await?;
-        let response = self.read().await?;
-        let is_held = response.kvs.first().is_some_and(|own| own.create_revision == revision);
-        if is_held { Ok(response) } else { Err(fail(expired)) }
-    }
-}
-
-/// Whether an event deleted its key.
-pub(super) fn is_deletion(event: &mvccpb::Event) -> bool {
-    event.r#type == mvccpb::event::EventType::Delete as i32
-}
-
-/// Builds the request for the oldest key in the queue under `prefix`.
-pub(super) fn first_created(prefix: &[u8]) -> pb::RangeRequest {
-    pb::RangeRequest {
-        key: prefix.to_vec().into(),
-        range_end: prefix_end(prefix).into(),
-        limit: 1,
-        sort_order: SortOrder::Ascend as i32,
-        sort_target: SortTarget::Create as i32,
-        ..Default::default()
+        let own = queue::read_own(&self.client.cluster, &self.key, revision).await;
+        own.map_err(failed)?.ok_or_else(|| fail(expired))
     }
 }
 

@@ -12,11 +12,10 @@
 //! *Absent.* Connections, logins, timeouts and retries, which the caller provides as a [`Cluster`].
 //! Only a request that exceeds a rate limit is retried here.
 
-mod errors;
+mod backoff;
 mod etcd;
 mod top;
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,17 +27,16 @@ use proto::quorate::v1::{
 use rpc::{EncodedRequest, Method, Unary};
 use tonic::{Code, Status};
 
-pub use errors::{Backoff, code_of, is_refusal};
+pub use backoff::Backoff;
 pub use etcd::scan::{Scan, is_too_large};
 pub use etcd::subtree::Subtree;
+pub use rpc::Pending;
+pub use rpc::status::{code_of, is_refusal};
 pub use top::Top;
 
 /// The size of the responses that a [`Cluster`] should accept. A page of keys that exceeds the
 /// actual limit is requested again with fewer keys.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
-
-/// The future that a method of [`Cluster`] returns.
-pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send + 'a>>;
 
 /// The least time that a member gets for a request that walks all keys.
 pub const LONG_READ_TIMEOUT: Duration = Duration::from_secs(600);

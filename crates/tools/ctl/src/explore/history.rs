@@ -8,11 +8,11 @@ use cli::flag::Flag;
 use proto::Rejected;
 use proto::mvccpb::Event;
 use proto::quorate::v1::{HistoryRequest, ListRequest};
+use rpc::events::is_deletion;
 use serde_json::{Value, json};
 
 use super::kubernetes::Object;
 use super::{CONSISTENCY, Context, JsonList, QUOTED, diff, encoded, failed, text};
-use crate::session::is_deletion;
 
 pub(crate) static HISTORY: Command = Command {
     name: "history",

@@ -21,13 +21,13 @@ use cli::command::Arg;
 use cli::failure::{self, Failure, Outcome, fail};
 use cli::output::report;
 use cli::signals::{forward_termination, kill_orphans};
+use rpc::Validity;
 use rustix::process::Pid;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
 use super::Held;
 use super::guard::{self, Guard, Leftovers, Notice};
-use crate::lease::renewal::Validity;
 use crate::session::{Interrupts, Session};
 
 /// The exit code when a signal killed the program that ran under the lock.

@@ -7,11 +7,11 @@ use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb;
+use rpc::events::is_deletion;
 use tonic::Code;
 
 use super::{Mirror, REQUEST_TIME_MAX};
 use crate::client::{Client, RequestError, bounded};
-use crate::session::is_deletion;
 
 pub(super) fn put(key: Bytes, value: Bytes) -> pb::RequestOp {
     let request = Request::RequestPut(pb::PutRequest { key, value, ..Default::default() });

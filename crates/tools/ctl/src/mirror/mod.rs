@@ -26,7 +26,6 @@ mod map;
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::rc::Rc;
 use std::time::Duration;
 
 use base::go;
@@ -34,11 +33,10 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::{Flag, Kind};
 use proto::Rejected;
-use proto::etcdserverpb as pb;
+use rpc::Watch;
 use tonic::Code;
 
 use super::client::{Client, RequestError};
-use super::events::{Ended, Events};
 use super::global::{self, Settings};
 use super::hint;
 use super::print::print;
@@ -249,7 +247,7 @@ impl Mirror {
     }
 
     /// Connects to one side. A failure of the very first connection is final.
-    async fn open(&self, settings: &Settings, side: &'static str) -> Result<Rc<Client>, Interrupt> {
+    async fn open(&self, settings: &Settings, side: &'static str) -> Result<Client, Interrupt> {
         let client = Client::begin(settings, &settings.endpoints, None);
         let again = |error: &str| Interrupt::Again { side, error: error.to_owned() };
         let client = client.map_err(|failure| match self.begun.get() {
@@ -257,7 +255,7 @@ impl Mirror {
             false => Interrupt::End(failure),
         })?;
         match client.log_in().await {
-            Ok(()) => Ok(Rc::new(client)),
+            Ok(()) => Ok(client),
             Err(error) if self.begun.get() && !error.is_refusal() => Err(again(&error.to_string())),
             Err(error) => Err(Interrupt::End(Failure::new(failure::BAD_CONNECTION, error))),
         }
@@ -278,33 +276,32 @@ impl Mirror {
 
     async fn follow(
         &self,
-        source: Rc<Client>,
+        mut source: Client,
         destination: &Client,
     ) -> Result<Infallible, Interrupt> {
         let (key, range_end) = self.map.source();
-        let request = pb::WatchCreateRequest {
-            key,
-            range_end,
-            start_revision: self.next.get(),
-            // Advances the position while no key changes, so that a compaction does not pass it.
-            progress_notify: true,
-            ..Default::default()
-        };
-        let opened = Events::open(source, request).await;
-        let mut events = opened.map_err(|error| Interrupt::of(SOURCE, error))?;
+        // The watch must not resume by itself, because another cluster may answer then.
+        source.cluster.retries.patience = Duration::ZERO;
+        let mut watch = Watch::range(&source.cluster, key, range_end, self.next.get());
         loop {
-            let response = events.next().await.map_err(|ended| match ended {
-                Ended::Compacted => Interrupt::Compacted,
-                Ended::Refused(reason) if reason.contains("permission denied") => {
-                    Interrupt::End(Failure::new(failure::ERROR, reason))
-                }
-                Ended::Refused(error) => Interrupt::Again { side: SOURCE, error },
-                Ended::Broken(error) => Interrupt::of(SOURCE, error),
-            })?;
-            let seen = match response.events.last().and_then(|event| event.kv.as_ref()) {
-                Some(last) => last.mod_revision,
-                None => response.header.map_or(0, |header| header.revision),
-            };
+            let response =
+                watch.response().await.map_err(|failure| match failure.status.message() {
+                    // The next attempt logs in again.
+                    error if failure.cause.lacks_token() => {
+                        Interrupt::Again { side: SOURCE, error: error.to_owned() }
+                    }
+                    _ => Interrupt::of(SOURCE, failure.into()),
+                })?;
+            if response.canceled {
+                return Err(match response.cancel_reason {
+                    _ if response.compact_revision != 0 => Interrupt::Compacted,
+                    reason if reason.contains("permission denied") => {
+                        Interrupt::End(Failure::new(failure::ERROR, reason))
+                    }
+                    error => Interrupt::Again { side: SOURCE, error },
+                });
+            }
+            let seen = rpc::events::reached(&response);
             self.saw(seen);
             let applied = apply::replay(self, destination, response.events).await;
             applied.map_err(|error| Interrupt::of(DESTINATION, error))?;

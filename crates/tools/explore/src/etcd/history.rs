@@ -112,7 +112,7 @@ impl Key<'_> {
             while has_end || received_at.elapsed() < QUIET_TIME {
                 let Ok(response) = timeout(PROGRESS_INTERVAL, watch.next()).await else {
                     if !exists_again {
-                        watch.request_progress();
+                        watch.progress.request();
                     }
                     continue;
                 };
@@ -141,7 +141,7 @@ impl Key<'_> {
         let mut watch = self.watch(0).await?;
         watch.next().await?;
         let answered = async {
-            watch.request_progress();
+            watch.progress.request();
             while progress(&watch.next().await?).is_none() {}
             Ok(true)
         };
