@@ -25,11 +25,12 @@ const TOOLS: [(&str, &str); 7] = [
 const PLANTED: &str = "a\x1b[2J\u{9b}2J\u{202e}z";
 
 /// The commands that run until they are interrupted, or for a minute.
-const LASTING: [&str; 9] = [
+const LASTING: [&str; 10] = [
     "watch",
     "exec-watch",
     "lock",
     "elect",
+    "register",
     "make-mirror",
     "keep-alive",
     "top",

@@ -34,6 +34,7 @@ var quorateOnly = []string{
 	"etcdctl auth why", "etcdctl snapshot restore", "etcdctl snapshot status", "etcdctl make-mirror --prune",
 	"etcdctl lock --stop-on-loss", "etcdctl lock --wait", "etcdctl lock --wait duration",
 	"etcdctl lock --conflict-exit-code", "etcdctl lock --conflict-exit-code int",
+	"etcdctl register", "etcdctl help register",
 	"etcdctl auth init", "etcdctl cluster", "etcdctl help cluster", "etcdctl doctor", "etcdctl help doctor",
 	"etcdctl ls", "etcdctl du", "etcdctl find", "etcdctl top", "etcdctl history", "etcdctl export", "etcdctl import",
 	"etcdctl help ls", "etcdctl help du", "etcdctl help find", "etcdctl help top", "etcdctl help history",

@@ -48,6 +48,7 @@ mod move_leader;
 mod print;
 mod put;
 mod range;
+mod register;
 mod role;
 mod secret;
 mod session;
@@ -107,6 +108,7 @@ static ROOT: Command = Command {
         &role::ROLE,
         &lock::LOCK,
         &elect::ELECT,
+        &register::REGISTER,
         &mirror::MAKE_MIRROR,
         &check::CHECK,
         &explore::LS,
