@@ -166,11 +166,11 @@ func TestBackupCommandErrors(t *testing.T) {
 	if out := s.refuses("too large", "restore", "--snapshot-file", absent, "--bump-revision", fmt.Sprint(int64(1)<<62)); strings.Contains(out, "revision 0") {
 		t.Errorf("the error invents a revision: %s", out)
 	}
-	if help := s.run("undo", "--help"); !strings.Contains(help, "--endpoints") || strings.Contains(help, "--hex") || strings.Contains(help, "--write-out") {
+	if help := s.run("undo", "--help"); !strings.Contains(help, "--endpoints") || !strings.Contains(help, "--only-key") {
 		t.Errorf("the help of undo:\n%s", help)
 	}
-	if words, err := exec.Command(s.tools.Ours, "backup", "__completeNoDesc", "undo", "--he").Output(); err != nil || string(words) != "--help\n:4\n" {
-		t.Errorf("`backup undo --he` is completed to %q: %v", words, err)
+	if words, err := exec.Command(s.tools.Ours, "backup", "__completeNoDesc", "undo", "--hel").Output(); err != nil || string(words) != "--help\n:4\n" {
+		t.Errorf("`backup undo --hel` is completed to %q: %v", words, err)
 	}
 
 	s.proxy.Inject(func(kind string) harness.S3Fault {

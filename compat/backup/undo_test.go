@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -191,4 +192,66 @@ func confirmUndo(s *backupSite, args []string, meanwhile func()) string {
 		s.t.Errorf("an incomplete undo has succeeded:\n%s", printed())
 	}
 	return printed()
+}
+
+// Clusters that are started with the same flags have the same ID, so only their keys tell them apart.
+func TestBackupUndoRecognizesAnotherClusterByItsKeys(t *testing.T) {
+	harness.Parallel(t)
+	s := newBackupSite(t)
+	c, client := s.launch(1, "--backup-interval=100ms")
+	m, staging := c.Members[0], []string{"app/mode", "default", "app/mode", "staging", "later", "1"}
+	write := func(client *clientv3.Client, pairs []string) (revision int64) {
+		for pair := range slices.Chunk(pairs, 2) {
+			revision = putRevision(t, client, pair[0], pair[1])
+		}
+		return revision
+	}
+	awaitRestorable(t, write(client, staging), m)
+	undo := []string{"undo", "--prefix", "app/", "--revision", "2", "--yes", "--endpoints", m.Endpoint()}
+	m.Flags = slices.DeleteFunc(m.Flags, func(flag string) bool { return strings.HasPrefix(flag, "--backup-") })
+	for name, production := range map[string][]string{
+		"another value":                {"app/mode", "production", "x", "1", "x", "2", "x", "3"},
+		"a key from after the moment":  {"app/mode", "default", "app/users", "1", "app/users", "2", "app/users", "3", "app/mode", "x"},
+		"no key below the prefix":      {"other", "1", "other", "2", "other", "3", "other", "4"},
+		"the same history, and longer": append(staging, "app/new", "1"),
+	} {
+		harness.MustStop(t, m)
+		expect.Succeeds(t)(nil, os.RemoveAll(m.Dir))
+		harness.MustStart(t, m)
+		client := fixture.Client(t, m)
+		write(client, production)
+		if strings.HasPrefix(name, "the same") {
+			s.run(undo...)
+		} else {
+			before := keyValuesOf(t, client, "app/").String()
+			s.refuses("contradicts the backup", undo...)
+			if after := keyValuesOf(t, client, "app/").String(); after != before {
+				t.Errorf("%s: the refused undo has left\n%s", name, after)
+			}
+			s.run(append(undo, "--allow-other-cluster")...)
+		}
+		if got := keyValuesOf(t, client, "app/").String(); got != "app/mode\ndefault\n" {
+			t.Errorf("%s: the cluster has\n%s", name, got)
+		}
+	}
+}
+
+// diff and a terminal show objects as YAML and hide secrets, but a pipe gets the stored bytes.
+func TestBackupShowsKubernetesObjects(t *testing.T) {
+	harness.Parallel(t)
+	s := newBackupSite(t)
+	c, client := s.launch(1, "--backup-interval=100ms")
+	const object = `{"apiVersion":"v1","kind":"Widget","metadata":{},"size":%d}`
+	putRevision(t, client, "/r/widgets/w", fmt.Sprintf(object, 1))
+	putRevision(t, client, "/r/widgets/w", fmt.Sprintf(object, 2))
+	awaitRestorable(t, putRevision(t, client, "/r/secrets/s", "hunter2"), c.Members...)
+	get := s.command("get", "/r/", "--prefix")
+	terminal := exec.CommandContext(t.Context(), "script", "-qec", "'"+strings.Join(get.Args, "' '")+"'", "/dev/null")
+	terminal.Env = get.Env
+	for _, out := range []string{s.run("diff", "--from-revision=2"), string(expect.ResultOf(terminal.Output())(t))} {
+		if !strings.Contains(out, "size: 2") || strings.Contains(out, "hunter2") || !strings.Contains(out, "--show-secrets") {
+			t.Errorf("the output is\n%s", out)
+		}
+	}
+	s.holds("/r/", keyValues{"/r/secrets/s": "hunter2", "/r/widgets/w": fmt.Sprintf(object, 2)})
 }

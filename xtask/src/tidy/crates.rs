@@ -126,8 +126,10 @@ const ARROWS: [(&str, &[&str]); 45] = [
             "net",
             "logging",
             "rpc",
+            "keyspace",
             "explore",
             "diagnosis",
+            "config",
             "cli",
             "utl",
         ],
@@ -156,7 +158,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
     ),
     (
         "backup-command",
-        &["base", "proto", "storage", "store", "backup", "logging", "rpc", "cli", "utl", "ctl"],
+        &["base", "proto", "storage", "store", "backup", "logging", "explore", "cli", "utl", "ctl"],
     ),
     (
         "bench",

@@ -15,11 +15,11 @@
 
 mod diff;
 mod get;
+mod keys;
 mod list;
 mod moment;
 mod past;
 mod restore;
-mod subtree;
 mod text;
 mod time;
 mod undo;

@@ -1,25 +1,15 @@
-//! Prints keys and values, which are arbitrary bytes, so that they cannot control a terminal.
+//! Prints text from a backup on one line, so that it cannot control a terminal.
 
 use std::fmt::Write as _;
 
 /// Converts bytes to one line of text. Backslashes, control characters, characters that reorder
 /// text, and bytes that are not UTF-8 are escaped.
 pub(crate) fn printable(bytes: &[u8]) -> String {
-    escape(bytes, &[])
-}
-
-/// Like [`printable`], but keeps line feeds, tabs and backslashes, for a value that stands alone.
-pub(crate) fn printable_lines(bytes: &[u8]) -> String {
-    escape(bytes, &['\n', '\t', '\\'])
-}
-
-fn escape(bytes: &[u8], unescaped: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for letter in chunk.valid().chars() {
             let moves_text = matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-            if unescaped.contains(&letter) || !(letter.is_control() || moves_text || letter == '\\')
-            {
+            if !(letter.is_control() || moves_text || letter == '\\') {
                 text.push(letter);
             } else if letter.is_ascii() {
                 text.extend((letter as u8).escape_ascii().map(char::from));
@@ -41,6 +31,5 @@ mod tests {
         assert_eq!(printable("/a \"é\" 日本".as_bytes()), "/a \"é\" 日本");
         assert_eq!(printable(b"\x1b[2J\r\n\\\xff"), r"\x1b[2J\r\n\\\xff");
         assert_eq!(printable("\u{9b}\u{202e}".as_bytes()), r"\u{9b}\u{202e}");
-        assert_eq!(printable_lines(b"a\n\tb\\\r"), "a\n\tb\\\\r");
     }
 }

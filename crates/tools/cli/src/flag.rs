@@ -29,6 +29,8 @@ pub enum Kind {
     Text,
     /// A comma-separated list of strings. Repeating the flag appends to the list.
     Words,
+    /// Strings, one from each repetition of the flag.
+    Texts,
     /// A duration in Go's syntax, such as `1m30s`.
     Duration,
 }
@@ -42,7 +44,7 @@ impl Kind {
             Kind::Uint => "uint",
             Kind::Uint32 => "uint32",
             Kind::Float => "float",
-            Kind::Text => "string",
+            Kind::Text | Kind::Texts => "string",
             Kind::Words => "strings",
             Kind::Duration => "duration",
         }
@@ -62,6 +64,7 @@ impl Kind {
             })?),
             Kind::Text => Value::Text(text.to_owned()),
             Kind::Words => Value::Words(split_csv(text)),
+            Kind::Texts => Value::Words(vec![text.to_owned()]),
             Kind::Duration => Value::Duration(go::parse_duration_clamped(text)?),
         })
     }
@@ -95,6 +98,7 @@ fn split_csv(text: &str) -> Vec<String> {
 pub const HIDDEN: &str = "hidden";
 
 /// One flag of a command.
+#[derive(Clone, Copy)]
 pub struct Flag {
     /// The long name, without the dashes.
     pub name: &'static str,
@@ -136,6 +140,11 @@ impl Flag {
     /// A string flag.
     pub const fn text(name: &'static str, default: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Text, default, usage)
+    }
+
+    /// A string flag that may be repeated.
+    pub const fn texts(name: &'static str, usage: &'static str) -> Flag {
+        Flag::new(name, Kind::Texts, "", usage)
     }
 
     /// A duration flag.
@@ -272,6 +281,11 @@ impl Values {
             Value::Words(value) => value,
             _ => unreachable!("--{name} is declared as words"),
         }
+    }
+
+    /// The values of a flag of [`Kind::Texts`].
+    pub fn texts(&self, name: &str) -> &[String] {
+        if self.changed(name) { self.words(name) } else { &[] }
     }
 
     /// The value of a flag of [`Kind::Duration`].

@@ -133,7 +133,7 @@ fn flag_usages(mut flags: Vec<&Flag>) -> String {
     for (flag, head) in flags.iter().zip(heads) {
         let _ = write!(out, "{head:width$}   {}", flag.usage);
         let _ = match (flag.kind, flag.default) {
-            (Kind::Text | Kind::Words, "") | (Kind::Bool, "false") => Ok(()),
+            (Kind::Text | Kind::Texts | Kind::Words, "") | (Kind::Bool, "false") => Ok(()),
             (Kind::Text, text) => write!(out, " (default {})", go::quote(text.as_bytes())),
             (Kind::Words, words) => write!(out, " (default [{words}])"),
             (_, "0") => Ok(()),

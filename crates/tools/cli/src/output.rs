@@ -76,6 +76,29 @@ pub fn print_raw(bytes: &[u8]) -> Outcome {
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| not_written(&error))
 }
 
+/// Collects many short texts for [`print()`], which costs a system call.
+#[derive(Default)]
+pub struct Buffered(Vec<u8>);
+
+impl Buffered {
+    const PIECE_BYTES: usize = 64 << 10;
+
+    /// Prints `text` now or later.
+    pub fn print(&mut self, text: impl AsRef<[u8]>) -> Outcome {
+        self.0.extend_from_slice(text.as_ref());
+        if self.0.len() >= Self::PIECE_BYTES {
+            print(&self.0)?;
+            self.0.clear();
+        }
+        Ok(())
+    }
+
+    /// Prints the rest.
+    pub fn finish(self) -> Outcome {
+        print(&self.0)
+    }
+}
+
 /// Writes `line` and a newline to stdout.
 pub fn print_line(line: impl std::fmt::Display) -> Outcome {
     print(format!("{line}\n").as_bytes())

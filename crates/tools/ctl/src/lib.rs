@@ -37,7 +37,6 @@ mod explore;
 mod fuzz;
 mod get;
 mod global;
-pub mod guarded;
 mod hint;
 mod identity;
 mod lease;
@@ -45,6 +44,7 @@ mod lock;
 mod member;
 mod mirror;
 mod move_leader;
+pub mod plan;
 mod print;
 mod put;
 mod range;
@@ -72,6 +72,9 @@ use cli::{completion, help, tool};
 pub use client::RequestError;
 pub use collect::Collector;
 pub use connection::{Connection, GLOBAL_FLAGS, Requester};
+pub use explore::printer::{Printer, SHOW_MANAGED_FIELDS, SHOW_SECRETS};
+pub use explore::text::word;
+pub use explore::{as_error, failed};
 pub use identity::{login_of, user_name};
 use print::print;
 
@@ -118,9 +121,11 @@ static ROOT: Command = Command {
         &explore::HISTORY,
         &explore::EXPORT,
         &explore::IMPORT,
+        &explore::UNDO,
         &ABBREVIATIONS[0],
         &ABBREVIATIONS[1],
         &ABBREVIATIONS[2],
+        &ABBREVIATIONS[3],
         &OPTIONS,
         &COMPLETION,
         &HELP,
@@ -135,10 +140,11 @@ static COMPLETION: Command = Command { group: Group::Utility, ..completion::COMP
 static HELP: Command = Command { group: Group::Utility, ..tool::HELP };
 
 /// The abbreviations that etcdctl accepts, and that our own commands would make ambiguous.
-static ABBREVIATIONS: [Command; 3] = [
+static ABBREVIATIONS: [Command; 4] = [
     Command { name: "do", hidden: true, ..downgrade::DOWNGRADE },
     Command { name: "h", hidden: true, ..tool::HELP },
     Command { name: "t", hidden: true, ..txn::TXN },
+    Command { name: "u", hidden: true, ..user::USER },
 ];
 
 static OPTIONS: Command = Command {
@@ -202,6 +208,7 @@ mod tests {
             ("compact 5", "etcdctl compaction | 5"),
             ("mem li --hex", "etcdctl member list | --hex"),
             ("t -i", "etcdctl t | -i"),
+            ("u li", "etcdctl u list | "),
             ("put get v", "etcdctl put | get v"),
             ("lease nosuch", "etcdctl lease | nosuch"),
             ("nosuch", "unknown nosuch"),

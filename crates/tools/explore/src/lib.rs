@@ -14,6 +14,7 @@
 
 mod backoff;
 mod etcd;
+mod spool;
 mod top;
 
 use std::sync::Arc;
@@ -29,9 +30,11 @@ use tonic::{Code, Status};
 
 pub use backoff::Backoff;
 pub use etcd::scan::{Scan, is_too_large};
+pub use etcd::span::Span;
 pub use etcd::subtree::Subtree;
 pub use rpc::Pending;
 pub use rpc::status::{code_of, is_refusal};
+pub use spool::{Entry, Sorted, Spool};
 pub use top::Top;
 
 /// The size of the responses that a [`Cluster`] should accept. A page of keys that exceeds the
@@ -140,7 +143,17 @@ impl Explorer {
         revision: i64,
         is_serializable: bool,
     ) -> Result<Subtree<'_>, Status> {
-        Subtree::open(&*self.cluster, prefix, revision, is_serializable).await
+        self.spans(vec![Span::prefix(prefix)], revision, is_serializable).await
+    }
+
+    /// Like [`Explorer::subtree`], for ranges that are in order and do not overlap.
+    pub async fn spans(
+        &self,
+        spans: Vec<Span>,
+        revision: i64,
+        is_serializable: bool,
+    ) -> Result<Subtree<'_>, Status> {
+        Subtree::open(&*self.cluster, spans, revision, is_serializable).await
     }
 }
 

@@ -1,53 +1,40 @@
-//! `undo`: puts one subtree of a running cluster back to a past moment.
+//! `undo`: puts keys of a running cluster back to a past moment, with the plan of [`ctl::plan`].
 //!
-//! ```text
-//!  backup ──► the past ─┬─► plan ─► preview ─► confirmation ─► guarded transactions ─► result
-//!  cluster ─► the present, at one revision
-//! ```
-//!
-//! *Invariants.* Only previewed changes are made, and only after a confirmation. A key that was
-//! written after the preview is never overwritten or deleted.
-//!
-//! *Absent.* Atomicity: clients can see a subtree that is partly put back. Old revision numbers and
-//! leases that have ended cannot be brought back.
+//! *Invariants.* Without `--allow-other-cluster`, nothing is changed unless the moment is the
+//! cluster's own past, as far as its ID, its revision and its keys show.
 
 mod end;
 mod origin;
-mod plan;
+mod witness;
 
-use backup::Target;
+use backup::{Target, Timeline};
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args, fail};
-use cli::flag::{Flag, HIDDEN, Values};
-use cli::output::{Format, print_line, report, unsupported};
-use ctl::Requester;
-use ctl::guarded::{self, Write};
-use store::View;
-use utl::backup_source::{SCRATCH_DIR, Source};
+use cli::flag::{Flag, Values};
+use cli::output::report;
+use ctl::plan::{self, KEEP_NEW, Origin, PREFIX, Plan, Selection};
+use explore::Spool;
+use utl::backup_source::{SCRATCH_DIR, ScratchDir, Source};
 
+use crate::keys::Keys;
 use crate::moment::{AT, Moment, REVISION};
 use crate::past::Past;
-use crate::subtree;
-use crate::text::printable;
 use origin::Doubt;
-use plan::{Action, Change, Options, Plan};
+use witness::Witness;
 
 const LONG: &str = "\
-Put the keys with a prefix in a running Quorate or etcd cluster back to a past moment: re-create
-deleted keys, revert changed ones, and delete new ones. The changes are listed first, and are made
-only after you confirm them. They are ordinary writes with new revisions, which watchers see.
+Put keys of a running Quorate or etcd cluster back to a past moment: re-create deleted keys, revert
+changed ones, and delete new ones. The changes are listed, and are made after you confirm them.
+They are ordinary writes, which watchers see.
 
-A key that is written or deleted after the preview is skipped and listed, and the exit code is
-then 1. A missing key that is created and deleted again after the preview cannot be told from an
-untouched one, so it is re-created. The changes are made in several transactions, not atomically.
-It is safe to repeat the command, which makes a new preview.
-
-A key gets its lease back if that still exists. If the lease has ended, the key is skipped, because
-it would never expire; --without-leases puts it back anyway.
+Keys that have a lease, or had one then, are skipped. So is a key that is written or deleted after
+the preview, and the exit code is then 1. It is 2 or higher after an error. It is safe to repeat
+the command.
 
 The cluster must be the one that wrote the timeline, or one that was restored from it and backs up
 to the same location. Any other cluster needs --allow-other-cluster, and so does a cluster whose
-revision is behind the backup, or that has left the timeline before the requested moment.
+revision is behind the backup, that has a key which contradicts the backup, or that has left the
+timeline before the requested moment.
 
 A time after the end of the backup is refused if the cluster has later writes. The command first
 waits up to five seconds for their upload.
@@ -57,19 +44,14 @@ The connection flags and the ETCDCTL_* variables are those of etcdctl.";
 const ALLOW_OTHER_CLUSTER: Flag =
     Flag::bool("allow-other-cluster", "Change the cluster even if this is not its backup");
 
-/// etcdctl's global flags, with the meanings that they have here. The flags for the output have no
-/// effect, but must exist for their `ETCDCTL_*` variables.
-static CONNECTION_FLAGS: [Flag; ctl::GLOBAL_FLAGS.len()] = {
-    let (mut flags, mut at) = ([ALLOW_OTHER_CLUSTER; ctl::GLOBAL_FLAGS.len()], 0);
+/// The flags of every plan, and etcdctl's global flags.
+static SHARED_FLAGS: [Flag; plan::FLAGS.len() + ctl::GLOBAL_FLAGS.len()] = {
+    let (mut flags, mut at) = ([ALLOW_OTHER_CLUSTER; _], 0);
     while at < flags.len() {
-        let flag = &ctl::GLOBAL_FLAGS[at];
-        let usage = match flag.name.as_bytes() {
-            b"hex" | b"write-out" => HIDDEN,
-            b"command-timeout" => "Time limit of each request",
-            b"max-recv-bytes" => "Largest response to accept, in bytes; 0 means 64 MiB",
-            _ => flag.usage,
+        flags[at] = match at.checked_sub(plan::FLAGS.len()) {
+            Some(at) => ctl::GLOBAL_FLAGS[at],
+            None => plan::FLAGS[at],
         };
-        flags[at] = Flag { usage, ..*flag };
         at += 1;
     }
     flags
@@ -77,156 +59,106 @@ static CONNECTION_FLAGS: [Flag; ctl::GLOBAL_FLAGS.len()] = {
 
 pub(crate) static UNDO: Command = Command {
     name: "undo",
-    short: "Put the keys with a prefix in a running cluster back to a past moment",
+    short: "Put keys of a running cluster back to a past moment",
     long: LONG,
     example: "\
 {tool} undo --prefix /app/ --at \"10m ago\" --dry-run
-{tool} undo --prefix /app/ --revision 1200 --endpoints 10.0.0.1:2379 --yes",
-    flags: &[
-        Flag::text("prefix", "", "Put back the keys that start with this text"),
-        AT,
-        REVISION,
-        Flag::bool("yes", "Make the changes without asking"),
-        Flag::bool("dry-run", "Only list the changes"),
-        Flag::bool("keep-new", "Leave the keys that did not exist at that moment"),
-        Flag::bool("without-leases", "Put keys whose lease has ended back without a lease"),
-        ALLOW_OTHER_CLUSTER,
-        SCRATCH_DIR,
-    ],
-    inherited: &CONNECTION_FLAGS,
-    run: Some(|call| Box::pin(run(call))),
+{tool} undo --only-key /app/config --revision 1200 --endpoints 10.0.0.1:2379 --yes",
+    flags: &[PREFIX, AT, REVISION, KEEP_NEW, ALLOW_OTHER_CLUSTER, SCRATCH_DIR],
+    inherited: &SHARED_FLAGS,
+    run: Some(|call| Box::pin(async { run(call).await.map_err(ctl::as_error)? })),
     ..Command::EMPTY
 };
 
-/// Checks the command line, and returns the prefix and the moment.
-fn read_flags(call: &mut Call) -> Outcome<(Vec<u8>, Moment)> {
+async fn run(call: &mut Call) -> Outcome<Outcome> {
     crate::no_arguments(call)?;
-    let prefix = call.values.text("prefix").as_bytes().to_vec();
-    if prefix.is_empty() {
-        return Err(bad_args(
-            "--prefix must name a subtree; to put back everything, use \"backup restore\"",
-        ));
-    }
+    let selection = Selection::to_undo(call)?;
     if !call.values.changed(AT.name) && !call.values.changed(REVISION.name) {
         return Err(bad_args("name the moment to go back to with --at or --revision"));
     }
-    if Format::of(&call.values)? != Format::Simple {
-        return Err(unsupported(call.values.text("write-out")));
-    }
-    if call.values.bool("hex") {
-        return Err(bad_args("undo does not support --hex; it escapes unprintable bytes in keys"));
-    }
-    Ok((prefix, Moment::read(&call.values, AT.name, REVISION.name, None)?))
-}
-
-async fn run(call: &mut Call) -> Outcome {
-    let (prefix, moment) = read_flags(call)?;
+    let moment = Moment::read(&call.values, AT.name, REVISION.name, None)?;
     // The ETCDCTL_* variables set exactly the flags in this list.
-    call.inherited = CONNECTION_FLAGS.iter().collect();
-    let cluster = Requester::connect(call, plan::RESPONSE_BYTES_MAX).await?;
+    call.inherited = ctl::GLOBAL_FLAGS.iter().collect();
+    let cluster = plan::Target::connect(call).await?;
     let values = &call.values;
-    let mut source = Source::open(values)?;
-    source.default_to_current()?;
-    let first_revision = plan::header(&cluster, &prefix).await?.revision;
-    end::await_upload(&mut source, moment.target, first_revision).await?;
-    let timeline = source.choose()?;
-    let past = Past::restore(values, &source, timeline, &moment)?;
-    let revision = past.restored.revision.0;
+    let mut backup = Source::open(values)?;
+    backup.default_to_current()?;
+    let first_revision = cluster.open(&selection, 0).await?.revision;
+    end::await_upload(&mut backup, moment.target, first_revision).await?;
+    let (timeline, history) = (backup.choose()?, backup.history()?);
+    let is_checked = !values.bool(ALLOW_OTHER_CLUSTER.name);
+    // A cluster on a descendant shares only the past with this timeline, and not its end.
+    let has_fork = history.timelines.iter().any(|it| history.descends(it.id, timeline.id.0));
+    let newest = if is_checked && !has_fork { newest(values, &backup, timeline) } else { None };
+    let recalled = newest.as_ref().and_then(|newest| newest.recall(timeline, &moment));
+    let own;
+    let (past, restored) = match recalled {
+        Some(keys) => (keys, None),
+        None => {
+            own = Past::restore(values, &backup, timeline, &moment)?;
+            (own.keys(), Some(&own.restored))
+        }
+    };
+    let scratch = ScratchDir::create(values)?;
+    let source = load(past, selection, values, &scratch)?;
+
+    // Read after the backup was last listed, so that the cluster's own timeline is not ahead of it.
+    let header = cluster.open(&source.selection, 0).await?.header;
     let is_time = matches!(moment.target, Target::Time(_));
-    let wanted = origin::Wanted { timeline: timeline.id, revision, is_time };
-    let doubt = find_doubt(&cluster, &source, &past.view, &prefix, wanted, first_revision).await?;
+    let wanted = origin::Wanted { timeline: timeline.id, revision: past.revision, is_time };
+    let present = (base::ClusterId(header.cluster_id), first_revision..=header.revision);
+    let mut doubt = origin::judge(&history, wanted, present);
+    if matches!(doubt, Some(Doubt::Fork(_))) && !is_time {
+        // The cluster's own history may show that it had these keys.
+        let then = Plan::make(&cluster, &source, values, past.revision, &mut |_| Ok(())).await;
+        doubt.take_if(|_| then.is_ok_and(|plan| plan.is_equal()));
+    }
     // The revision of another cluster says nothing about this timeline.
     let reached = if doubt.is_none() { first_revision } else { 0 };
-    if let Some(doubt) = doubt {
-        refuse_or_warn(doubt, values)?;
+    let mut witness = Witness { keys: newest.as_ref().map_or(past, Past::keys), doubt };
+    let plan = Plan::make(&cluster, &source, values, 0, &mut |live| witness.inspect(live)).await?;
+    if is_checked {
+        witness.sample(&cluster).await?;
+        witness.doubt.map_or(Ok(()), |doubt| refuse_or_warn(doubt, values))?;
     }
-    end::check(&past.restored, moment.target, reached.max(timeline.highest_revision().0))?;
-    let options =
-        Options { keeps_new: values.bool("keep-new"), drops_leases: values.bool("without-leases") };
-    let plan = plan::make(&cluster, &past.view, &prefix, 0, options).await?;
-    preview(&plan, revision)?;
-    if !guarded::confirm(values, !plan.changes.is_empty()).await? {
-        return Ok(());
+    if let Some(restored) = restored {
+        end::check(restored, moment.target, reached.max(timeline.highest_revision().0))?;
     }
-    let applied = guarded::apply(&cluster, &plan.changes, |change| write(&past.view, change));
-    applied.await.conclude(printable)
+    plan.carry_out(values).await
 }
 
-/// The reason to doubt that `past` is the past of `cluster`, if there is one. `first_revision` is
-/// the cluster's revision before the wait for the upload.
-async fn find_doubt(
-    cluster: &Requester,
-    source: &Source,
-    past: &View,
-    prefix: &[u8],
-    wanted: origin::Wanted,
-    first_revision: i64,
-) -> Outcome<Option<Doubt>> {
-    // Read after the backup was last listed, so that the cluster's own timeline is not ahead of it.
-    let header = plan::header(cluster, prefix).await?;
-    let present = (base::ClusterId(header.cluster_id), first_revision..=header.revision);
-    let doubt = origin::judge(&source.history()?, wanted, present);
-    let is_refuted = matches!(doubt, Some(Doubt::Fork(_)))
-        && !wanted.is_time
-        && plan::had(cluster, past, prefix, wanted.revision).await;
-    Ok(doubt.filter(|_| !is_refuted))
+/// The last state of `timeline`. Damage after the wanted moment must not prevent an undo.
+fn newest(values: &Values, backup: &Source, timeline: &Timeline) -> Option<Past> {
+    let newest = Past::with(values, |file| backup.restore(timeline, Target::Latest, file));
+    let what = "Warning: the cluster is compared with the backup only up to the requested moment";
+    newest.inspect_err(|failure| report(format!("{what}: {}", failure.reason()))).ok()
 }
 
-/// Fails with `doubt`, unless the user has allowed another cluster. A dry run only warns.
+/// Copies the selected keys of `past`.
+fn load(
+    past: Keys<'_>,
+    selection: Selection,
+    values: &Values,
+    scratch: &ScratchDir,
+) -> Outcome<plan::Source> {
+    let mut spool = Spool::new(&scratch.file().with_file_name("")).map_err(ctl::failed)?;
+    for span in selection.spans() {
+        past.each(&span, false, &mut |row| match selection.contains(&row.key)? {
+            true => spool.push(&row).map_err(ctl::failed),
+            false => Ok(()),
+        })?;
+    }
+    let (rows, deletes) = (spool.sort().map_err(ctl::failed)?, !values.bool(KEEP_NEW.name));
+    Ok(plan::Source { origin: Origin::Backup(past.revision), selection, rows, deletes })
+}
+
+/// Fails with `doubt`. A dry run only warns.
 fn refuse_or_warn(doubt: Doubt, values: &Values) -> Outcome {
-    if values.bool(ALLOW_OTHER_CLUSTER.name) {
-        return Ok(());
-    }
     let (Doubt::Cluster(doubt) | Doubt::Fork(doubt)) = doubt;
     let advice = "or pass --allow-other-cluster";
-    if !values.bool("dry-run") {
+    if !plan::is_dry_run(values) {
         return Err(fail(format!("nothing was changed: {doubt}, {advice}")));
     }
     report(format!("Warning: {doubt}, {advice}"));
     Ok(())
-}
-
-/// The write that makes `change`, with the value in `past`.
-fn write(past: &View, change: &Change) -> Outcome<Write> {
-    let value = match change.action {
-        Action::Delete => None,
-        Action::Recreate | Action::Revert => Some(subtree::get(past, change.key.clone())?.value),
-    };
-    Ok(Write {
-        key: change.key.clone(),
-        value,
-        lease: change.lease,
-        mod_revision: change.mod_revision,
-    })
-}
-
-/// Lists the changes that lead back to `revision`.
-fn preview(plan: &Plan, revision: i64) -> Outcome {
-    for change in &plan.changes {
-        let verb = match change.action {
-            Action::Recreate => "re-create",
-            Action::Revert => "revert",
-            Action::Delete => "delete",
-        };
-        print_line(format!("{verb} {}", printable(&change.key)))?;
-    }
-    for (key, lease) in &plan.expired {
-        print_line(format!("skip {}: its lease {lease:016x} has ended", printable(key)))?;
-    }
-    let count = |action| plan.changes.iter().filter(|change| change.action == action).count();
-    print_line(format!(
-        "From revision {} of the cluster back to revision {revision} of the backup: {} to \
-         re-create, {} to revert, {} to delete.",
-        plan.revision,
-        count(Action::Recreate),
-        count(Action::Revert),
-        count(Action::Delete)
-    ))?;
-    let notes = [
-        ("Keys skipped because their lease has ended (see --without-leases)", plan.expired.len()),
-        ("Keys that lose their lease and will never expire", plan.without_lease),
-        ("New keys that are kept", plan.retained),
-    ];
-    let mut notes = notes.iter().filter(|(_, count)| *count > 0);
-    notes.try_for_each(|(what, count)| print_line(format!("{what}: {count}.")))
 }

@@ -4,14 +4,15 @@
 //! listed before the cluster was read, so a cluster is never behind its own timeline. Of several
 //! timelines that remain possible, those that have kept up with the cluster are preferred.
 //!
-//! *Absent.* Recognizing an unrelated cluster that has the same ID and is ahead of the timeline.
+//! *Absent.* An unrelated cluster that has the same ID and is ahead of the timeline, which
+//! [`witness`](super::witness) recognizes by its keys.
 
 use std::ops::RangeInclusive;
 
 use backup::{TimelineId, history};
 use base::ClusterId;
 
-const CHECK_FLAGS: &str = "check --endpoints and --backup-from";
+pub(super) const CHECK_FLAGS: &str = "check --endpoints and --backup-from";
 
 /// The state that the user has chosen.
 #[derive(Clone, Copy)]

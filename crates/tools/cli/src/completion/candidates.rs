@@ -142,7 +142,8 @@ pub(super) fn complete(
     if last.starts_with(b"-") && !last.contains(&b'=') && !flags_end {
         let mut words = position.flags(last, |flag| flag.required && !given(flag));
         if words.is_empty() {
-            words = position.flags(last, |flag| flag.kind == Kind::Words || !given(flag));
+            words = position
+                .flags(last, |flag| matches!(flag.kind, Kind::Words | Kind::Texts) || !given(flag));
         }
         return Ok((words, Directive::NoFiles));
     }

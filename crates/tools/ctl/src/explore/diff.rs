@@ -15,25 +15,23 @@ const CONTEXT_LINES: usize = 3;
 /// After this time, the search for the shortest diff settles for a longer one.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
 
-/// Describes the change from `old`, if there was a value, to `new`.
-pub(super) fn render(old: Option<&[u8]>, new: &[u8]) -> String {
-    if old == Some(new) {
+/// Describes the change from `old` to `new`. `None` stands for an absent key.
+pub(super) fn render(old: Option<&[u8]>, new: Option<&[u8]>) -> String {
+    if old == new {
         return "(the value is unchanged)\n".to_owned();
     }
-    let Some(mut new_lines) = lines(new) else {
-        let before = old.map(|old| format!(", before {}", old.len())).unwrap_or_default();
-        return format!("(binary value of {}{before})\n", text::count(new.len() as i64, "byte"));
-    };
-    let (mut out, mut old_lines) = match old.map(|old| (old.len(), lines(old))) {
-        Some((_, Some(lines))) => (String::new(), lines),
-        Some((length, None)) => {
-            let size = text::count(length as i64, "byte");
-            (format!("(replaces a binary value of {size})\n"), Vec::new())
+    let size = |value: Option<&[u8]>| text::count(value.map_or(0, <[u8]>::len) as i64, "byte");
+    let (mut out, mut old_lines, mut new_lines) = match (lines(old), lines(new)) {
+        (Some(old), Some(new)) => (String::new(), old, new),
+        (None, Some(_)) if new.is_none() => return format!("(binary value of {})\n", size(old)),
+        (None, Some(new)) => (format!("(replaces a binary value of {})\n", size(old)), vec![], new),
+        (_, None) => {
+            let before = old.map(|old| format!(", before {}", old.len())).unwrap_or_default();
+            return format!("(binary value of {}{before})\n", size(new));
         }
-        None => (String::new(), Vec::new()),
     };
     // A final line feed is shown, as an empty line, only if it was added or removed.
-    if new_lines.last() == Some(&"") && old_lines.last().is_none_or(|last| last.is_empty()) {
+    if [&old_lines, &new_lines].iter().all(|all| all.last().is_none_or(|last| last.is_empty())) {
         new_lines.pop();
         old_lines.pop();
     }
@@ -55,7 +53,8 @@ pub(super) fn render(old: Option<&[u8]>, new: &[u8]) -> String {
 }
 
 /// Splits a value into lines, unless it is binary.
-fn lines(value: &[u8]) -> Option<Vec<&str>> {
+fn lines(value: Option<&[u8]>) -> Option<Vec<&str>> {
+    let Some(value) = value else { return Some(Vec::new()) };
     let text = std::str::from_utf8(value).ok().filter(|text| !text.contains('\0'))?;
     Some(text.split('\n').collect())
 }
@@ -76,7 +75,15 @@ fn line(tag: ChangeTag, line: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    fn render(old: Option<&[u8]>, new: &[u8]) -> String {
+        super::render(old, Some(new))
+    }
+
+    #[test]
+    fn a_deleted_value_is_shown_as_removed_lines() {
+        assert_eq!(super::render(Some(b"a\nb\n"), None), "- a\n- b\n");
+        assert_eq!(super::render(Some(b"\xff"), None), "(binary value of 1 byte)\n");
+    }
 
     #[test]
     fn only_the_lines_near_a_change_are_shown() {

@@ -7,6 +7,7 @@ use proto::quorate::v1::find_request::Target;
 use proto::quorate::v1::{FindMatch, FindRequest};
 use serde_json::{Value, json};
 
+use super::printer::is_secret;
 use super::{CONSISTENCY, Context, JsonList, QUOTED, REV, argument, encoded, failed, text};
 
 pub(crate) static FIND: Command = Command {
@@ -42,12 +43,6 @@ const PAGE_MATCHES: i64 = 2000;
 
 /// Replaces the excerpt of a secret. In JSON, the excerpt is empty.
 const HIDDEN: &str = "(a secret; --show-secrets prints the match)";
-
-/// Kubernetes stores Secrets in the directory `secrets`, below a prefix that differs between
-/// distributions. The console's `isSecret` has the same rule.
-fn is_secret(key: &[u8]) -> bool {
-    key.rsplit(|byte| *byte == b'/').skip(1).any(|directory| directory == b"secrets")
-}
 
 fn request(call: &Call) -> Outcome<FindRequest> {
     let [pattern] = &call.args[..] else {

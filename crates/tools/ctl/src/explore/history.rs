@@ -11,8 +11,8 @@ use proto::quorate::v1::{HistoryRequest, ListRequest};
 use rpc::events::is_deletion;
 use serde_json::{Value, json};
 
-use super::kubernetes::Object;
-use super::{CONSISTENCY, Context, JsonList, QUOTED, diff, encoded, failed, text};
+use super::printer::{Printer, SHOW_MANAGED_FIELDS, SHOW_SECRETS};
+use super::{CONSISTENCY, Context, JsonList, QUOTED, encoded, failed, text};
 
 pub(crate) static HISTORY: Command = Command {
     name: "history",
@@ -31,8 +31,8 @@ pub(crate) static HISTORY: Command = Command {
         Flag::int("limit", "Most changes to show; 0 means all"),
         QUOTED,
         Flag::int("rev", "Start at this revision; 0 means the current one"),
-        Flag::bool("show-managed-fields", "Show the managedFields of Kubernetes objects"),
-        Flag::bool("show-secrets", "Show Kubernetes Secrets as YAML too"),
+        SHOW_MANAGED_FIELDS,
+        SHOW_SECRETS,
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -40,14 +40,6 @@ pub(crate) static HISTORY: Command = Command {
 
 /// The number of changes in a page.
 const PAGE_EVENTS: i64 = 200;
-
-/// How values are shown.
-#[derive(Clone, Copy)]
-struct Style {
-    is_hex: bool,
-    shows_managed_fields: bool,
-    shows_secrets: bool,
-}
 
 async fn run(call: &mut Call) -> Outcome {
     let [key] = call.exactly("history takes one key")?;
@@ -63,11 +55,7 @@ async fn run(call: &mut Call) -> Outcome {
         return Err(bad_args("the key must not be empty"));
     }
     let context = Context::open(call, "Reading changes").await?;
-    let style = Style {
-        is_hex: context.is_hex,
-        shows_managed_fields: call.values.bool("show-managed-fields"),
-        shows_secrets: call.values.bool("show-secrets"),
-    };
+    let printer = Printer::of(&call.values);
     let mut page = context.explorer.history(&request).await.map_err(failed)?;
     if context.is_json {
         let head = json!({"key": encoded(&request.key), "compact_revision": page.compact_revision});
@@ -84,7 +72,7 @@ async fn run(call: &mut Call) -> Outcome {
         let Some(event) = events.pop_front() else { break };
         context.print(&match context.is_json {
             true => list.item(&json(&event)),
-            false => describe(&event, events.front(), style),
+            false => describe(&event, events.front(), printer, context.is_hex),
         })?;
         shown += 1;
         context.bar.add(1);
@@ -133,7 +121,7 @@ async fn no_history(
 }
 
 /// Describes `event`. `older` is the change before it, if that is still stored.
-fn describe(event: &Event, older: Option<&Event>, style: Style) -> String {
+fn describe(event: &Event, older: Option<&Event>, printer: Printer, is_hex: bool) -> String {
     let row = event.kv.clone().unwrap_or_default();
     if is_deletion(event) {
         return format!("revision {}: deleted\n\n", row.mod_revision);
@@ -145,29 +133,12 @@ fn describe(event: &Event, older: Option<&Event>, style: Style) -> String {
         (version, None) => format!("version {version}, the oldest that is stored"),
     };
     let lease = if row.lease == 0 { String::new() } else { format!(", lease {:016x}", row.lease) };
-    let body = match style.is_hex {
+    let body = match is_hex {
         true => format!("  {}\n", text::hex(&row.value)),
-        false => compare(old.map(|old| &old.value[..]), &row.value, style),
+        false => printer.difference(&row.key, old.map(|old| &old.value[..]), Some(&row.value)),
     };
     let size = text::size(row.value.len() as i64);
     format!("revision {}: {what}, {size}{lease}\n{body}\n", row.mod_revision)
-}
-
-/// Compares two values in the most readable form in which they differ.
-fn compare(old: Option<&[u8]>, new: &[u8], style: Style) -> String {
-    let objects = [old.and_then(Object::decode), Object::decode(new)];
-    if !style.shows_secrets && objects.iter().flatten().any(Object::is_secret) {
-        return diff::render(old, new) + "(a Kubernetes Secret; --show-secrets decodes it)\n";
-    }
-    for is_folded in [!style.shows_managed_fields, false] {
-        let [before, after] =
-            objects.each_ref().map(|object| Some(object.as_ref()?.yaml(is_folded).into_bytes()));
-        let (before, after) = (before.as_deref().or(old), after.as_deref().unwrap_or(new));
-        if before != Some(after) {
-            return diff::render(before, after);
-        }
-    }
-    diff::render(old, new)
 }
 
 fn json(event: &Event) -> Value {

@@ -1,5 +1,5 @@
-//! The commands that explore the key space: `ls`, `du`, `find`, `top`, `history`, `export` and
-//! `import`. etcdctl has none of them.
+//! The commands that explore the key space: `ls`, `du`, `find`, `top`, `history`, `export`,
+//! `import` and `undo`. etcdctl has none of them.
 //!
 //! *Invariants.* Stored bytes reach a terminal only through [`text`]. `--command-timeout` applies
 //! to each request, not to the command. As with grep, the exit code is 1 if nothing was found, and
@@ -13,6 +13,7 @@ mod find;
 mod history;
 mod kubernetes;
 mod ls;
+pub(crate) mod printer;
 mod screen;
 pub(crate) mod text;
 mod top;
@@ -40,9 +41,9 @@ pub(crate) use find::FIND;
 pub(crate) use history::HISTORY;
 pub(crate) use ls::LS;
 pub(crate) use top::TOP;
-pub(crate) use transfer::{EXPORT, IMPORT};
+pub(crate) use transfer::{EXPORT, IMPORT, UNDO};
 
-const QUOTED: Flag =
+pub(crate) const QUOTED: Flag =
     Flag::bool("quoted", "Read arguments in double quotes as they are printed, with escapes");
 const SEPARATOR: Flag = Flag::text("separator", "/", "Text that separates the levels of a key");
 const EXACT: Flag = Flag::bool("exact", "Never add the separator to the prefix");
@@ -55,19 +56,19 @@ const CONSISTENCY: Flag = Flag::text(
 .one_of(&["l", "s"]);
 
 /// A command's connection and output settings.
-struct Context {
-    cluster: Arc<Requester>,
+pub(crate) struct Context {
+    pub(crate) cluster: Arc<Requester>,
     explorer: Explorer,
     bar: Bar,
-    is_json: bool,
-    is_hex: bool,
+    pub(crate) is_json: bool,
+    pub(crate) is_hex: bool,
     /// Whether the reads are serializable, so that the output must be marked as possibly stale.
     is_serializable: bool,
 }
 
 impl Context {
     /// Connects to the cluster. `label` names the work in the progress bar.
-    async fn open(call: &mut Call, label: &str) -> Outcome<Context> {
+    pub(crate) async fn open(call: &mut Call, label: &str) -> Outcome<Context> {
         let has_choice = call.command.flags.iter().any(|flag| flag.name == CONSISTENCY.name);
         let is_serializable = has_choice && is_serializable(call)?;
         let connected = Requester::connect(call, explore::RESPONSE_BYTES_MAX).await;
@@ -202,12 +203,12 @@ impl JsonList {
 }
 
 /// Bytes in JSON output, which are in base64 as for all other commands.
-fn encoded(bytes: &[u8]) -> String {
+pub(crate) fn encoded(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
 /// The failure for a request that has failed.
-fn failed(status: Status) -> Failure {
+pub fn failed(status: Status) -> Failure {
     let remedy = match Rejected::of(status.message()) {
         Some(Rejected::Compacted) => {
             "; repeat the command at a later revision or without --rev, and if compactions keep \
@@ -225,11 +226,13 @@ fn failed(status: Status) -> Failure {
 
 /// Whether `command` uses the exit code 1 for a result, so that no error may have that code.
 pub(crate) fn has_result_code(command: &Command) -> bool {
-    [&DU, &EXPORT, &FIND, &HISTORY, &IMPORT, &LS].iter().any(|it| std::ptr::eq(*it, command))
+    [&DU, &EXPORT, &FIND, &HISTORY, &IMPORT, &LS, &UNDO]
+        .iter()
+        .any(|it| std::ptr::eq(*it, command))
 }
 
 /// Changes the general exit code 1 to 2, because these commands use 1 for a result.
-fn as_error(failure: Failure) -> Failure {
+pub fn as_error(failure: Failure) -> Failure {
     match failure.code {
         failure::ERROR => Failure { code: failure::BAD_CONNECTION, ..failure },
         _ => failure,
@@ -246,7 +249,7 @@ fn nothing(message: &str, typed: &[u8]) -> Failure {
 }
 
 /// Decodes a key, prefix or pattern on the command line.
-fn argument(call: &Call, typed: &[u8]) -> Outcome<Bytes> {
+pub(crate) fn argument(call: &Call, typed: &[u8]) -> Outcome<Bytes> {
     if !call.values.bool(QUOTED.name) || !typed.starts_with(b"\"") {
         return Ok(Bytes::copy_from_slice(typed));
     }

@@ -9,7 +9,7 @@ use base::go;
 pub(super) use diagnosis::text::size;
 
 /// Formats a key: as it is if that is unambiguous, and otherwise in quotes.
-pub(crate) fn word(bytes: &[u8]) -> String {
+pub fn word(bytes: &[u8]) -> String {
     let is_word = |text: &&str| !text.is_empty() && !text.starts_with('"') && !text.contains(' ');
     plain(bytes).filter(is_word).map_or_else(|| quote(bytes), str::to_owned)
 }
@@ -20,7 +20,7 @@ pub(crate) fn line(bytes: &[u8]) -> String {
 }
 
 /// Formats bytes for `--hex`.
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     let escapes: String = bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
     format!("\"{escapes}\"")
 }
@@ -35,7 +35,7 @@ pub(super) fn plain(bytes: &[u8]) -> Option<&str> {
 }
 
 /// Formats bytes as a Go string literal in which every invisible character is escaped.
-pub(super) fn quote(bytes: &[u8]) -> String {
+pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut text = String::new();
     for c in go::quote(bytes).chars() {
         let _ = match u32::from(c) {

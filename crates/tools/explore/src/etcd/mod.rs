@@ -8,7 +8,7 @@ mod history;
 pub(crate) mod scan;
 mod sizes;
 mod sorted;
-mod span;
+pub(crate) mod span;
 pub(crate) mod subtree;
 pub(crate) mod watch;
 

@@ -17,8 +17,9 @@ const ZERO: Bytes = Bytes::from_static(&[0]);
 
 /// A range of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Span {
-    pub(crate) start: Bytes,
+pub struct Span {
+    /// The first key.
+    pub start: Bytes,
     /// The first key after the range, or `None` if there is no such key.
     pub(crate) end: Option<Bytes>,
 }
@@ -30,9 +31,27 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
 
 impl Span {
     /// The keys that start with `prefix`.
-    pub(crate) fn prefix(prefix: &[u8]) -> Span {
+    pub fn prefix(prefix: &[u8]) -> Span {
         let end = Some(Bytes::from(prefix_end(prefix))).filter(|end| *end != ZERO);
         Span { end, ..Span::starting_at(prefix) }
+    }
+
+    /// One key.
+    pub fn key(key: &[u8]) -> Span {
+        Span { start: Bytes::copy_from_slice(key), end: Some(successor(key)) }
+    }
+
+    /// The same keys as ranges that are in order, and of which no two touch.
+    pub fn merge(mut spans: Vec<Span>) -> Vec<Span> {
+        spans.sort_by(|a, b| a.start.cmp(&b.start));
+        spans.dedup_by(|next, last| {
+            let touches = last.end.as_ref().is_none_or(|end| next.start <= *end);
+            if touches {
+                last.end = last.end.take().zip(next.end.take()).map(|(a, b)| a.max(b));
+            }
+            touches
+        });
+        spans
     }
 
     /// `start` and all greater keys.
@@ -46,7 +65,7 @@ impl Span {
     }
 
     /// The `range_end` of a request for this range.
-    pub(crate) fn range_end(&self) -> Bytes {
+    pub fn range_end(&self) -> Bytes {
         self.end.clone().unwrap_or(ZERO)
     }
 
@@ -87,16 +106,7 @@ fn covered(permissions: &[Permission], wanted: &Span) -> Vec<Span> {
         let end = KeyRange::new(&it.key, &it.range_end).exclusive_end().map(Bytes::from);
         Span { start: it.key.clone(), end }
     });
-    let mut parts: Vec<Span> = granted.filter_map(|span| span.intersect(wanted)).collect();
-    parts.sort_by(|a, b| a.start.cmp(&b.start));
-    parts.dedup_by(|next, last| {
-        let touches = last.end.as_ref().is_none_or(|end| next.start <= *end);
-        if touches {
-            last.end = last.end.take().zip(next.end.take()).map(|(a, b)| a.max(b));
-        }
-        touches
-    });
-    parts
+    Span::merge(granted.filter_map(|span| span.intersect(wanted)).collect())
 }
 
 #[cfg(test)]

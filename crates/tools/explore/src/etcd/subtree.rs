@@ -1,4 +1,4 @@
-//! The keys with one prefix that the caller may read, at one revision.
+//! The keys of a prefix or of several ranges that the caller may read, at one revision.
 
 use proto::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader,
@@ -6,9 +6,9 @@ use proto::etcdserverpb::{
 use tonic::{Code, Status};
 
 use super::scan::Scan;
-use super::sorted::Sorted;
+use super::sorted;
 use super::span::{self, Span};
-use crate::{Cluster, code_of};
+use crate::{Cluster, Sorted, code_of};
 
 /// The order in which a [`Subtree`] yields its keys.
 enum Order {
@@ -39,11 +39,10 @@ pub struct Subtree<'a> {
 impl<'a> Subtree<'a> {
     pub(crate) async fn open(
         cluster: &'a dyn Cluster,
-        prefix: &[u8],
+        spans: Vec<Span>,
         revision: i64,
         is_serializable: bool,
     ) -> Result<Subtree<'a>, Status> {
-        let wanted = Span::prefix(prefix);
         let mut subtree = Subtree {
             cluster,
             spans: Vec::new(),
@@ -54,14 +53,16 @@ impl<'a> Subtree<'a> {
             keys: 0,
             is_restricted: false,
         };
-        match subtree.add(wanted.clone()).await {
-            Err(denied) if code_of(&denied) == Code::PermissionDenied => {
-                subtree.is_restricted = true;
-                for span in span::readable(cluster, &wanted, denied).await? {
-                    subtree.add(span).await?;
+        for wanted in spans {
+            match subtree.add(wanted.clone()).await {
+                Err(denied) if code_of(&denied) == Code::PermissionDenied => {
+                    subtree.is_restricted = true;
+                    for span in span::readable(cluster, &wanted, denied).await? {
+                        subtree.add(span).await?;
+                    }
                 }
+                result => result?,
             }
-            result => result?,
         }
         Ok(subtree)
     }
@@ -69,8 +70,8 @@ impl<'a> Subtree<'a> {
     /// Makes the keys come in the order of their bytes. For kine, this reads all of them.
     pub async fn sorted(mut self) -> Result<Subtree<'a>, Status> {
         self.order = if self.is_collated() {
-            let copy = Sorted::of(&self).await?;
-            self.keys = copy.keys();
+            let copy = sorted::copy(&self).await?;
+            self.keys = copy.entries.len() as i64;
             Order::Copied(copy)
         } else {
             Order::Checked
@@ -154,7 +155,7 @@ impl<'a> Subtree<'a> {
         request: RangeRequest,
     ) -> Result<RangeResponse, Status> {
         if let Order::Copied(copy) = &self.order {
-            return copy.read(span, &request);
+            return sorted::read(copy, span, &request);
         }
         let request = RangeRequest {
             key: span.start.clone(),

@@ -23,7 +23,8 @@ pub(super) async fn open(
     cluster_id: u64,
     request: &TopRequest,
 ) -> Result<Watch, Status> {
-    let subtree = Subtree::open(cluster, &request.prefix, 0, true).await?;
+    let subtree =
+        Subtree::open(cluster, vec![crate::Span::prefix(&request.prefix)], 0, true).await?;
     // An advertised URL such as localhost:2379 may lead elsewhere from the caller's machine.
     if cluster_id != 0 && subtree.header.cluster_id != cluster_id {
         return Err(Status::unavailable("a member's client URL leads to another cluster"));

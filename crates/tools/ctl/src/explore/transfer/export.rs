@@ -20,6 +20,8 @@ use super::format::{self, Summary};
 use crate::explore::{
     CONSISTENCY, Context, QUOTED, REV, argument, as_error, failed, nothing, number, text,
 };
+use crate::plan::Selection;
+use crate::plan::selection::{MATCH, ONLY_KEY, ONLY_PREFIX};
 
 pub(crate) static EXPORT: Command = Command {
     name: "export",
@@ -28,13 +30,14 @@ pub(crate) static EXPORT: Command = Command {
     long: "Write the keys with a prefix to a file, or to stdout, for the import command.\n\n\
            The file has the exact keys and values of one revision, as lines of JSON. It marks the\n\
            keys that have a lease, but has neither the leases nor the history. The prefix \"\"\n\
-           selects all keys.\n\
-           The exit code is 1 if no key has the prefix, and 2 or higher after an error.",
+           selects all keys. --only-prefix, --only-key and --match narrow the prefix; the file\n\
+           records them, so that import --prune deletes no other key.\n\
+           The exit code is 1 if no key is selected, and 2 or higher after an error.",
     example: "{tool} export /app/ app.jsonl\n\
               {tool} export /app/ before.jsonl --rev 1200\n\
               {tool} export /app/ rescued.jsonl --consistency s",
     group: Group::KeyValue,
-    flags: &[CONSISTENCY, QUOTED, REV],
+    flags: &[CONSISTENCY, MATCH, ONLY_KEY, ONLY_PREFIX, QUOTED, REV],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -49,6 +52,7 @@ async fn run(call: &mut Call) -> Outcome {
         _ => return Err(bad_args("export takes a prefix, which may be \"\", and a file")),
     };
     let (prefix, revision) = (argument(call, prefix)?, number(call, REV.name)?);
+    let selection = Selection::of(call, prefix.clone())?;
     // The terminal of `kubectl exec -t` merges stderr into the export. So no progress is drawn
     // there, and the notes are comments.
     let is_merged = file.is_none() && io::stdout().is_terminal();
@@ -57,23 +61,18 @@ async fn run(call: &mut Call) -> Outcome {
     }
     let context = Context::open(call, "Exporting").await?;
     let mark = if is_merged { "# " } else { "" };
-    let subtree = context.explorer.subtree(&prefix, revision, context.is_serializable);
+    let subtree = context.explorer.spans(selection.spans(), revision, context.is_serializable);
     let subtree = subtree.await.map_err(failed)?;
     if subtree.is_restricted {
         return Err(context.restricted("nothing was exported", &prefix));
     }
     let subtree = subtree.sorted().await.map_err(failed)?;
-    if subtree.keys == 0 {
-        let shown = context.show(&prefix);
-        let message = format!("Nothing was exported: no key starts with {shown}.");
-        return Err(nothing(&message, &prefix));
-    }
-    let export = Export { context: &context, subtree: &subtree, prefix: &prefix };
-    let leased = match &file {
+    let export = Export { context: &context, subtree: &subtree, selection: &selection };
+    let (keys, leased) = match &file {
         Some(file) => export.save(Path::new(OsStr::from_bytes(file))).await?,
         None => export.write(&mut |text| context.print(text)).await?,
     };
-    let keys = text::count(subtree.keys, "key");
+    let keys = text::count(keys, "key");
     context.note(&format!("{mark}Exported {keys} as of revision {}.", subtree.revision));
     if leased > 0 {
         context.note(&format!("{mark}Keys with a lease, which import skips by default: {leased}."));
@@ -84,30 +83,42 @@ async fn run(call: &mut Call) -> Outcome {
 struct Export<'a> {
     context: &'a Context,
     subtree: &'a Subtree<'a>,
-    prefix: &'a [u8],
+    selection: &'a Selection,
 }
 
 impl Export<'_> {
-    /// Passes the export to `output` in pieces, and returns the number of keys with a lease.
-    async fn write(&self, output: &mut dyn FnMut(&str) -> Outcome) -> Outcome<u64> {
+    /// Passes the export to `output` in pieces, and returns the number of keys and of those with a
+    /// lease. Without a selected key, it fails before any output.
+    async fn write(&self, output: &mut dyn FnMut(&str) -> Outcome) -> Outcome<(i64, u64)> {
         self.context.bar.set_total(self.subtree.keys.cast_unsigned());
         let (mut rows, mut summary, mut leased) = (self.subtree.rows(), Summary::default(), 0);
         let mut piece =
-            format::header(self.prefix, self.subtree.revision, self.context.is_serializable);
+            format::header(self.selection, self.subtree.revision, self.context.is_serializable);
         while let Some(row) = rows.next().await.map_err(failed)? {
-            piece += &summary.row(&row.key, &row.value, row.lease);
+            self.context.bar.add(1);
+            if !self.selection.contains(&row.key)? {
+                continue;
+            }
+            summary.row(&mut piece, &row.key, &row.value, row.lease);
             leased += u64::from(row.lease != 0);
             if piece.len() >= PIECE_BYTES {
-                output(&std::mem::take(&mut piece))?;
-                self.context.bar.set(summary.keys.cast_unsigned());
+                output(&piece)?;
+                piece.clear();
             }
         }
+        if summary.keys == 0 {
+            let Selection { prefix, selectors, .. } = self.selection;
+            let key = if selectors.is_empty() { "key" } else { "selected key" };
+            let shown = self.context.show(prefix);
+            let message = format!("Nothing was exported: no {key} starts with {shown}.");
+            return Err(nothing(&message, prefix));
+        }
         output(&(piece + &summary.trailer()))?;
-        Ok(leased)
+        Ok((summary.keys, leased))
     }
 
     /// Like [`Export::write`], to the file at `path`.
-    async fn save(&self, path: &Path) -> Outcome<u64> {
+    async fn save(&self, path: &Path) -> Outcome<(i64, u64)> {
         let unwritable = |error: io::Error| {
             let name = text::line(path.as_os_str().as_bytes());
             let reason = format!("cannot write {name}: {}", go::error_text(&error));
@@ -126,11 +137,11 @@ impl Export<'_> {
         let part = tempfile::NamedTempFile::with_prefix_in(".export-", path.with_file_name(""));
         let part = part.map_err(|error| unwritable(error.kind().into()))?;
         let _cleanup = Cleanup::of(part.path()).map_err(as_error)?;
-        let leased = fill(part.as_file()).await?;
+        let counts = fill(part.as_file()).await?;
         part.as_file().sync_all().map_err(unwritable)?;
         part.persist(&path).map_err(|failed| unwritable(failed.error))?;
         directory.sync_all().map_err(unwritable)?;
         cli::output::warn_unless_private(&path);
-        Ok(leased)
+        Ok(counts)
     }
 }

@@ -11,12 +11,15 @@ use std::io::BufRead;
 use base::go;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use cli::failure::{self, Failure, Outcome};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
 use super::lines::Lines;
 use crate::explore::text;
+use crate::plan::Selection;
+use crate::plan::selection::By;
 
 const NAME: &str = "quorate-export";
 const VERSION: u64 = 1;
@@ -49,11 +52,15 @@ impl Summary {
         self.digest.clone().finalize().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Counts a key, and returns its line.
-    pub(super) fn row(&mut self, key: &[u8], value: &[u8], lease: i64) -> String {
+    /// Counts a key, and appends its line to `out`.
+    pub(super) fn row(&mut self, out: &mut String, key: &[u8], value: &[u8], lease: i64) {
         self.add(key, value);
-        let lease = if lease == 0 { String::new() } else { format!(",\"lease\":\"{lease:016x}\"") };
-        format!("{{{},{}{lease}}}\n", field("key", key), field("value", value))
+        field(out, "{", "key", key);
+        field(out, ",", "value", value);
+        if lease != 0 {
+            let _ = write!(out, ",\"lease\":\"{lease:016x}\"");
+        }
+        out.push_str("}\n");
     }
 
     pub(super) fn trailer(&self) -> String {
@@ -61,48 +68,72 @@ impl Summary {
     }
 }
 
-pub(super) fn header(prefix: &[u8], revision: i64, is_possibly_stale: bool) -> String {
-    let prefix = field("prefix", prefix);
+pub(super) fn header(selection: &Selection, revision: i64, is_possibly_stale: bool) -> String {
+    let mut out = format!("{{\"format\":\"{NAME}\",\"version\":{VERSION}");
+    field(&mut out, ",", "prefix", &selection.prefix);
+    let mut before = ",\"selection\":[{";
+    for (kind, _, name) in By::ALL {
+        for (_, selector) in selection.selectors.iter().filter(|(by, _)| *by == kind) {
+            field(&mut out, std::mem::replace(&mut before, "},{"), name, selector);
+        }
+    }
+    let end = if selection.selectors.is_empty() { "" } else { "}]" };
     let mark = if is_possibly_stale { ",\"possibly_stale\":true" } else { "" };
-    format!(
-        "{{\"format\":\"{NAME}\",\"version\":{VERSION},{prefix},\"revision\":{revision}{mark}}}\n"
-    )
+    format!("{out}{end},\"revision\":{revision}{mark}}}\n")
 }
 
-/// Formats the field `name` if `bytes` are text, and otherwise the field `name_base64`.
-fn field(name: &str, bytes: &[u8]) -> String {
-    let is_text = |text: &&str| text.chars().all(|c| !c.is_control() || "\t\n\r".contains(c));
-    let Some(text) = std::str::from_utf8(bytes).ok().filter(is_text) else {
-        return format!("\"{name}_base64\":\"{}\"", STANDARD.encode(bytes));
-    };
-    let mut out = format!("\"{name}\":");
-    for unit in Value::from(text).to_string().encode_utf16() {
-        let _ = match u8::try_from(unit) {
-            Ok(byte) if byte.is_ascii() => out.write_char(char::from(byte)),
-            _ => write!(out, "\\u{unit:04x}"),
-        };
+/// Appends `before`, and the field `name` if `bytes` are text, or else the field `name_base64`.
+fn field(out: &mut String, before: &str, name: &str, bytes: &[u8]) {
+    out.extend([before, "\"", name]);
+    let start = out.len();
+    if std::str::from_utf8(bytes).ok().and_then(|text| escape(out, text)).is_none() {
+        out.truncate(start);
+        out.push_str("_base64\":\"");
+        STANDARD.encode_string(bytes, out);
     }
-    out
+    out.push('"');
+}
+
+/// Appends the start of a field's value and `text` in ASCII. Gives up at a control character.
+fn escape(out: &mut String, mut text: &str) -> Option<()> {
+    out.push_str("\":\"");
+    let is_special = |byte: u8| !(b' '..=b'~').contains(&byte) || byte == b'"' || byte == b'\\';
+    while let Some(at) = text.bytes().position(is_special) {
+        out.push_str(&text[..at]);
+        let mut rest = text[at..].chars();
+        match rest.next()? {
+            letter @ ('"' | '\\' | '\t' | '\n' | '\r') => out.extend(letter.escape_default()),
+            letter if letter.is_control() => return None,
+            letter => {
+                for unit in letter.encode_utf16(&mut [0; 2]) {
+                    let _ = write!(out, "\\u{unit:04x}");
+                }
+            }
+        }
+        text = rest.as_str();
+    }
+    out.push_str(text);
+    Some(())
 }
 
 type Object = Map<String, Value>;
 
 /// Reads and checks an export.
-pub(super) struct Reader<R> {
+pub(super) struct Reader<'a> {
     name: String,
-    lines: Lines<R>,
+    lines: Lines<'a>,
     summary: Summary,
-    /// The prefix that was exported.
-    pub(super) prefix: Vec<u8>,
+    /// The keys that were exported.
+    pub(super) selection: Selection,
     /// The revision of the export, or 0 if the header has none.
     pub(super) revision: i64,
     /// Whether the keys were read without a quorum.
     pub(super) is_possibly_stale: bool,
 }
 
-impl<R: BufRead> Reader<R> {
+impl<'a> Reader<'a> {
     /// Reads the header. `name` is the name of the file in errors.
-    pub(super) fn new(name: &str, input: R) -> Outcome<Reader<R>> {
+    pub(super) fn new(name: &str, input: Box<dyn BufRead + 'a>) -> Outcome<Reader<'a>> {
         let mut lines = Lines::new(input).map_err(|error| unreadable(name, &error))?;
         let first = lines.next().map_err(|error| unreadable(name, &error))?;
         let first = first.ok_or_else(|| invalid(format!("{name} is empty; export it again")))?;
@@ -117,13 +148,25 @@ impl<R: BufRead> Reader<R> {
         let (name, summary) = (name.to_owned(), Summary::default());
         let is_possibly_stale = header.get("possibly_stale") == Some(&Value::Bool(true));
         let revision = header.get("revision").and_then(Value::as_i64).unwrap_or(0);
-        let prefix = Vec::new();
-        let mut reader = Reader { name, lines, summary, prefix, revision, is_possibly_stale };
+        let selection = Selection::default();
+        let mut reader = Reader { name, lines, summary, selection, revision, is_possibly_stale };
         if header.get("version").and_then(Value::as_u64) != Some(VERSION) {
             return Err(reader.error("expected \"version\":1; a later one needs a newer release"));
         }
-        reader.prefix = reader.bytes(&mut header, "prefix")?;
+        let prefix = reader.bytes(&mut header, "prefix")?.into();
+        let listed = header.remove("selection").map(serde_json::from_value::<Vec<Object>>);
+        let listed = listed.transpose().map_err(|_| reader.error("invalid \"selection\""))?;
+        let selectors = listed.into_iter().flatten().map(|object| reader.selector(object));
+        let selection = Selection::new(prefix, selectors.collect::<Outcome<_>>()?);
+        reader.selection = selection.map_err(|reason| reader.error(&reason))?;
         Ok(reader)
+    }
+
+    fn selector(&self, mut object: Object) -> Outcome<(By, Bytes)> {
+        let read = |(by, _, name)| Some((by, self.bytes(&mut object, name).ok()?.into()));
+        let selector = By::ALL.into_iter().find_map(read).filter(|_| object.is_empty());
+        selector
+            .ok_or_else(|| self.error("a selector needs one of \"prefix\", \"key\" and \"match\""))
     }
 
     /// Returns the next key, or `None` after a valid trailer.
@@ -137,8 +180,8 @@ impl<R: BufRead> Reader<R> {
         let (key, value) = (self.bytes(&mut object, "key")?, self.bytes(&mut object, "value")?);
         let has_lease = object.remove("lease").is_some_and(|lease| !lease.is_null());
         self.reject_other_fields(&object)?;
-        if key.is_empty() || !key.starts_with(&self.prefix) {
-            let (key, prefix) = (text::word(&key), text::word(&self.prefix));
+        if key.is_empty() || !key.starts_with(&self.selection.prefix) {
+            let (key, prefix) = (text::word(&key), text::word(&self.selection.prefix));
             return Err(
                 self.error(&format!("{key} is not a key with the header's prefix {prefix}"))
             );
@@ -219,14 +262,28 @@ mod tests {
         vec![row(b"/a", "é\u{202e}😀\r\n\"".as_bytes(), false), row(b"/\xff", b"\x7f", true)]
     }
 
+    fn selection() -> Selection {
+        let selectors = vec![(By::Key, b"/\xff"[..].into()), (By::Match, "a$".into())];
+        Selection::new("/".into(), selectors).unwrap()
+    }
+
+    #[test]
+    fn the_header_records_the_selection() {
+        let text = sample();
+        let read = Reader::new("f", Box::new(text.as_bytes())).unwrap().selection;
+        assert!(read.prefix == "/" && read.selectors == selection().selectors);
+    }
+
     fn sample() -> String {
-        let (mut summary, mut text) = (Summary::default(), header(b"/", 7, false));
-        text.extend(rows().iter().map(|it| summary.row(&it.key, &it.value, it.has_lease.into())));
+        let (mut summary, mut text) = (Summary::default(), header(&selection(), 7, false));
+        for row in rows() {
+            summary.row(&mut text, &row.key, &row.value, row.has_lease.into());
+        }
         text + &summary.trailer()
     }
 
     fn read(bytes: &[u8]) -> Outcome<Vec<Row>> {
-        let mut reader = Reader::new("f", bytes)?;
+        let mut reader = Reader::new("f", Box::new(bytes))?;
         std::iter::from_fn(|| reader.next().transpose()).collect()
     }
 
@@ -253,6 +310,7 @@ mod tests {
     fn an_error_names_the_line_and_the_cause() {
         for (old, new, expected) in [
             ("\"version\":1", "\"version\":2", "f, line 1: expected \"version"),
+            ("\"match\"", "\"glob\"", "f, line 1: a selector needs"),
             ("\"/a\"", "\"/b\"", "f, line 4: the checksum"),
             ("\"/a\"", "\"a\"", "f, line 2: a is not a key with"),
             ("\"lease\"", "\"ttl\"", "f, line 3: unknown field \"ttl\""),

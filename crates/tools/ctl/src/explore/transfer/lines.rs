@@ -19,28 +19,31 @@ const SKIPPED: [&str; 8] = [
     "Keys with a lease",
 ];
 
-pub(super) struct Lines<R> {
-    input: R,
-    /// Decodes a code unit, if the file is in UTF-16.
-    utf16: Option<fn([u8; 2]) -> u16>,
+pub(super) struct Lines<'a> {
+    input: Box<dyn BufRead + 'a>,
     /// The number of the last line that was read.
     pub(super) number: u64,
 }
 
-impl<R: BufRead> Lines<R> {
-    pub(super) fn new(mut input: R) -> io::Result<Lines<R>> {
-        let utf16: Option<fn([u8; 2]) -> u16> = match input.fill_buf()? {
-            [0xff, 0xfe, ..] | [b'{', 0, ..] => Some(u16::from_le_bytes),
-            [0xfe, 0xff, ..] | [0, b'{', ..] => Some(u16::from_be_bytes),
-            _ => None,
+impl<'a> Lines<'a> {
+    /// UTF-8 is streamed, because an export may be as large as a database. UTF-16 is decoded first.
+    pub(super) fn new(mut input: Box<dyn BufRead + 'a>) -> io::Result<Lines<'a>> {
+        let mut bytes = match input.fill_buf()? {
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Vec::new(),
+            [b'{', 0, ..] => vec![0xff, 0xfe],
+            [0, b'{', ..] => vec![0xfe, 0xff],
+            _ => return Ok(Lines { input, number: 0 }),
         };
-        Ok(Lines { input, utf16, number: 0 })
+        input.read_to_end(&mut bytes)?;
+        let text = platform::text::decode(&bytes).map_err(io::Error::other)?;
+        Ok(Lines { input: Box::new(io::Cursor::new(text)), number: 0 })
     }
 
     /// Returns the next line that is neither blank nor [`SKIPPED`], in UTF-8 and trimmed.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
-            let line = self.read()?;
+            let mut line = Vec::new();
+            (&mut self.input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
             if line.is_empty() {
                 return Ok(None);
             }
@@ -53,23 +56,5 @@ impl<R: BufRead> Lines<R> {
                 return Ok(Some(text.to_vec()));
             }
         }
-    }
-
-    /// Reads up to and including the next line feed. The result is empty at the end of the file.
-    fn read(&mut self) -> io::Result<Vec<u8>> {
-        let Some(decode) = self.utf16 else {
-            let mut line = Vec::new();
-            (&mut self.input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
-            return Ok(line);
-        };
-        let (mut units, mut unit) = (Vec::new(), [0; 2]);
-        while units.last() != Some(&u16::from(b'\n'))
-            && units.len() < LINE_BYTES_MAX
-            && !self.input.fill_buf()?.is_empty()
-        {
-            self.input.read_exact(&mut unit)?;
-            units.push(decode(unit));
-        }
-        String::from_utf16(&units).map(String::into_bytes).map_err(io::Error::other)
     }
 }
