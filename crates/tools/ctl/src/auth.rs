@@ -5,6 +5,7 @@ use cli::failure::Outcome;
 use proto::Rejected;
 use proto::etcdserverpb as pb;
 
+use super::auth_file::{APPLY, EXPORT};
 use super::auth_init::INIT;
 use super::client::Client;
 use super::global;
@@ -14,11 +15,14 @@ use super::why::WHY;
 
 pub(crate) static AUTH: Command = Command {
     name: "auth",
-    short: "Turn authentication on or off, and explain permissions",
+    short: "Turn authentication on or off, and apply or explain permissions",
     group: Group::Authentication,
-    commands: &[&DISABLE, &ENABLE, &INIT, &STATUS, &WHY],
+    commands: &[&APPLY, &DISABLE, &ENABLE, &EXPORT, &INIT, &STATUS, &WHY, &ABBREVIATION],
     ..Command::EMPTY
 };
+
+/// etcdctl accepts this abbreviation, which `export` would make ambiguous.
+static ABBREVIATION: Command = Command { name: "e", hidden: true, ..ENABLE };
 
 static ENABLE: Command = Command {
     name: "enable",

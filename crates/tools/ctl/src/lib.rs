@@ -18,6 +18,7 @@
 
 mod alarm;
 mod auth;
+mod auth_file;
 mod auth_init;
 mod check;
 mod client;

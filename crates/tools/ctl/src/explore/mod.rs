@@ -226,7 +226,7 @@ pub fn failed(status: Status) -> Failure {
 
 /// Whether `command` uses the exit code 1 for a result, so that no error may have that code.
 pub(crate) fn has_result_code(command: &Command) -> bool {
-    [&DU, &EXPORT, &FIND, &HISTORY, &IMPORT, &LS, &UNDO]
+    [&DU, &EXPORT, &FIND, &HISTORY, &IMPORT, &LS, &UNDO, &crate::auth_file::APPLY]
         .iter()
         .any(|it| std::ptr::eq(*it, command))
 }
