@@ -19,14 +19,16 @@ use crate::{CA_DAYS, DAYS, arguments, shell_word, validity};
 const NO_COMMON_NAME: Flag =
     Flag::bool("no-common-name", "Identify no user, as a gRPC proxy and etcd's JSON API require");
 
+const CA_FROM: Flag =
+    Flag::text("ca-from", "", "Copy the CA of this directory, instead of creating one");
+
 const REPLICA: Flag = Flag::bool("replica", "Make the member a replica, which does not vote");
 
 pub(crate) static INIT: Command = Command {
     name: "init",
     usage: "NAME=HOST...",
     short: "Create a CA, the files of each member, and a certificate for root",
-    long:
-        "\
+    long: "\
 Create a CA, a certificate and a configuration file for each member, and a certificate for root.
 
 A member is NAME=HOST[:PORT[:PEER_PORT]][,HOST...]. PORT is the client port, by default 2379, and
@@ -34,14 +36,17 @@ the peer port is by default the next one. Further hosts, such as a load balancer
 certificate. A member that is given by a host name listens on all addresses of its machine.
 
 Without --install-dir, the members use their files where this command creates them. The files
-set auto-join, so the cluster forms once all members run, and a member without data joins it again.",
+set auto-join, so the cluster forms once all members run, and a member without data joins it again.
+
+With --ca-from, the certificates that this CA has signed stay valid for the new members, as a
+restore at a new site needs. That directory is only read; name a new one with --dir.",
     example: "\
 # Three machines
 {tool} init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 \\
   --install-dir /etc/quorate --data-dir /var/lib/etcd
 # Three members on this machine
 {tool} init m1=127.0.0.1:12379 m2=127.0.0.1:22379 m3=127.0.0.1:32379",
-    flags: &[DAYS, CA_DAYS, INSTALL_DIR, DATA_DIR],
+    flags: &[DAYS, CA_DAYS, CA_FROM, INSTALL_DIR, DATA_DIR],
     run: Some(|call| Box::pin(async { init(call) })),
     ..Command::EMPTY
 };
@@ -87,24 +92,26 @@ fn init(call: &Call) -> Outcome {
     }
     let mut cluster = Cluster::read(call, &[])?;
     members.iter().try_for_each(|member| cluster.add(member))?;
-    let (validity, ca_validity) = (validity(call, &DAYS)?, validity(call, &CA_DAYS)?);
-    if validity > ca_validity && call.values.changed(DAYS.name) {
-        return Err(bad_args("a certificate cannot outlive its CA; raise --ca-days to --days"));
-    }
-    let authority = Authority::generate(ca_validity)?;
+    let validity = validity(call, &DAYS)?;
+    let (authority, trusted) = authority(call, validity)?;
     let directory = Directory::create(call)?;
     let key = directory.path.join(CA_KEY);
     write(&key, &authority.key.serialize_pem())?;
-    write(&directory.path.join(CA_CERTIFICATE), &authority.certificate.pem)?;
+    write(&directory.path.join(CA_CERTIFICATE), &trusted)?;
     let issuer = Issuer { directory, authority, validity };
     // Print only at the end, so that a closed pipe cannot leave the directory incomplete.
-    let mut text = format!("Created a CA. Keep {} secret, and off the members.\n", key.display());
+    let made = if call.values.changed(CA_FROM.name) { "Copied the" } else { "Created a" };
+    let mut text = format!("{made} CA. Keep {} secret, and off the members.\n", key.display());
     for member in &members {
         let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
         text += &format!("\n{}", issuer.member(&cluster, member, &holder)?);
     }
     let (_, variables) = issuer.user("root", &Identity::of_user("root"))?;
     let endpoints = Vec::from_iter(members.iter().map(|it| it.url(it.client_port))).join(",");
+    if call.values.changed(CA_FROM.name) {
+        text += "\n\nTo restore data, add \"restore-from: SOURCE\" to each member's file before its \
+                 first start. Users and roles then come from that source.";
+    }
     print_line(format!(
         "{text}\n\nWhen all members run, connect as root, and turn authentication on:\n  \
          export ETCDCTL_ENDPOINTS={} \\\n    {variables}\n  \
@@ -113,6 +120,25 @@ fn init(call: &Call) -> Outcome {
         shell_word(endpoints),
         permission_to_join()
     ))
+}
+
+/// The CA that signs the certificates of `init`, and the text of all CAs to trust.
+fn authority(call: &Call, validity: Duration) -> Outcome<(Authority, String)> {
+    if call.values.changed(CA_FROM.name) {
+        if call.values.changed(CA_DAYS.name) {
+            return Err(bad_args("a CA from --ca-from keeps its validity; omit --ca-days"));
+        }
+        let source = Directory::lock(call.values.text(CA_FROM.name).as_ref())?;
+        let trusted = source.trusted()?.into_iter().map(|it| it.pem).collect();
+        return Ok((source.authority_for(validity)?, trusted));
+    }
+    let ca_validity = crate::validity(call, &CA_DAYS)?;
+    if validity > ca_validity && call.values.changed(DAYS.name) {
+        return Err(bad_args("a certificate cannot outlive its CA; raise --ca-days to --days"));
+    }
+    let authority = Authority::generate(ca_validity)?;
+    let trusted = authority.certificate.pem.clone();
+    Ok((authority, trusted))
 }
 
 /// The step without which `auto-join` waits once authentication is on.

@@ -90,7 +90,8 @@ impl Directory {
         }
     }
 
-    fn lock(path: &Path) -> Outcome<Self> {
+    /// Opens any directory.
+    pub(crate) fn lock(path: &Path) -> Outcome<Self> {
         let lock = File::open(path).map_err(|error| failed("open", path, &error))?;
         // NFS cannot lock a directory. Commands that run one at a time still work there.
         let _unsupported = lock.lock();
