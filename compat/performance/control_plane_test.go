@@ -88,15 +88,17 @@ func (p *plane) serve(endpoints []string, flags ...string) {
 	p.waitFor(namespaces + "/default")
 }
 
-// startControllers runs a controller manager with its default controllers, and waits until it deletes namespaces.
-func (p *plane) startControllers() {
+// startControllers runs a controller manager with its default controllers, and waits until it deletes namespaces. It returns
+// the process ID.
+func (p *plane) startControllers() int {
 	p.files.Write("kubeconfig", fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Config", "current-context": "c",
 		"clusters": [{"name": "c", "cluster": {"server": %q, "certificate-authority": "ca.pem"}}],
 		"users": [{"name": "u", "user": {"token": %q}}],
 		"contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}]}`, p.url, token))
-	p.start("kube-controller-manager", "--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false",
+	pid := p.start("kube-controller-manager", "--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false",
 		"--flex-volume-plugin-dir="+p.files.Path("plugins"))
 	p.deleteNamespaces(1)
+	return pid
 }
 
 // start runs a program until the test ends, and returns its process ID.

@@ -378,6 +378,19 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "plan",
+        claim: "An import or an undo of 100,000 keys takes at most three times the CPU of one get \
+                and the bare transactions, and twelve times that of 10,000 keys. A real \
+                kube-apiserver gets a Secret and a namespace back, and confd follows an import.",
+        commands: &[
+            DIST,
+            long!("^TestMeasurePlan$", MEASURED),
+            KUBERNETES,
+            long!("^TestKubernetesGetsObjectsBack$", &[DIST_BINARY]).with_kubernetes(),
+            long!("^TestConfdFollowsAnImport$", &[DIST_BINARY]),
+        ],
+    },
+    Proof {
         name: "prefix",
         claim: "`ctl snapshot save --prefix` saves 2 GB of values, ten million small keys, or \
                 200,000 leases within 256 MiB. The restored keys equal the source's.",
