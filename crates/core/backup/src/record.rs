@@ -10,13 +10,12 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use storage::bolt::{self, Batch, Seal, View};
 use storage::disk::Disk;
+use storage::side_file::BACKUP;
 use store::schema;
 
 use crate::history::Cause;
 use crate::name::TimelineId;
 use crate::timeline::Parent;
-
-const NAME: &str = "backup";
 
 /// The row in a snapshot's bucket `meta` that names its parent. etcd ignores the row.
 const PARENT_ROW: &[u8] = b"quorateParent";
@@ -63,12 +62,12 @@ impl Record {
 
 /// Reads the record in the directory `member`. A missing or damaged file gives the default record.
 pub fn read(disk: &dyn Disk, member: &Path) -> io::Result<Record> {
-    Ok(storage::record::read(disk, &member.join(NAME))?.unwrap_or_default())
+    Ok(BACKUP.read(disk, member)?.unwrap_or_default())
 }
 
 /// Stores the record durably in the directory `member`.
 pub fn write(disk: &dyn Disk, member: &Path, record: &Record) -> io::Result<()> {
-    storage::record::write(disk, member, NAME, record)
+    BACKUP.write(disk, member, record)
 }
 
 /// Adds the row that makes a cluster which is restored from a snapshot a child of `parent`.

@@ -4,15 +4,15 @@
 //! <data-dir>/member/wal/%016x-%016x.wal        segments of the log: number, first index
 //!                       0.tmp, 1.tmp           the next segment
 //!                       *.broken               copies of torn segments
-//!                       stamps.{tmp,json}      the founders' directories: not etcd's
 //!            member/wal.tmp/                   a log that etcd was creating
 //!            member/snap/db                    the database
 //!                        %016x-%016x.snap      snapshots of raft: term, index
 //!                        %016x.snap.db         a database received: index
 //!                        db.tmp*, tmp*         left over from a defragmentation or a transfer
-//!            member/db.sums                    checksums of the database's pages: not etcd's
 //!            member.tmp/                       a snapshot being restored
 //! ```
+//!
+//! [`crate::side_file`] lists the files that Quorate adds.
 //!
 //! *Contract.* `server/storage/datadir` of etcd v3.7.
 
@@ -22,18 +22,16 @@ use std::path::{Path, PathBuf};
 use base::LogIndex;
 
 use crate::disk::Disk;
+use crate::side_file::SUMS;
 use crate::wal;
 
 /// The name of the `member` directory while a snapshot is being restored. etcd does not use it.
 pub const UNFINISHED: &str = "member.tmp";
 
-/// The name of the file with the checksums of the database's pages.
-const SUMS: &str = "db.sums";
-
 /// The path of the checksum file for the database at `path`, if `path` is in a data directory.
 pub fn sums_of(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok().filter(|path| path.ends_with("snap/db"))?;
-    Some(path.parent()?.with_file_name(SUMS))
+    Some(path.parent()?.with_file_name(SUMS.name))
 }
 
 /// The paths in a member's data directory.
@@ -71,11 +69,6 @@ impl DataDir {
         &self.wal
     }
 
-    /// The file that records the revision at which the quota raised an active `NOSPACE` alarm.
-    pub fn quota_alarm(&self) -> PathBuf {
-        self.member().join("quota-alarm")
-    }
-
     /// The directory with the database and the snapshot files.
     pub fn snap(&self) -> PathBuf {
         self.member().join("snap")
@@ -88,7 +81,7 @@ impl DataDir {
 
     /// The page checksum file. It is outside `snap/`, because etcd warns about unknown files there.
     pub fn sums(&self) -> PathBuf {
-        self.member().join(SUMS)
+        SUMS.path(self)
     }
 
     /// Removes the checksum file. Call this only after the database has been durably replaced;

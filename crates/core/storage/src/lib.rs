@@ -28,6 +28,6 @@ pub mod bolt;
 mod crc;
 pub mod datadir;
 pub mod disk;
-pub mod record;
+pub mod side_file;
 pub mod snap;
 pub mod wal;

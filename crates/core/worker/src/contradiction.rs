@@ -5,18 +5,16 @@
 use base::LogIndex;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
+use storage::side_file::CONTRADICTED;
 
 use crate::bootstrap::{Role, StartError};
 use crate::record;
-
-/// The name of the file in the directory `member`.
-pub const NAME: &str = "contradicted";
 
 /// Reads the commit index with which the directory was marked.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<LogIndex>, StartError> {
     let remedy = "keep the directory, which may have writes that its cluster lacks, and move \
                   only this file aside to read them with `quorate utl rescue`";
-    Ok(record::read::<Option<u64>>(disk, &dir.member(), NAME, remedy)?.map(LogIndex))
+    Ok(record::read::<Option<u64>>(disk, dir, CONTRADICTED, remedy)?.map(LogIndex))
 }
 
 /// Fails if the directory is marked, and its member would take part in its cluster.
@@ -28,7 +26,7 @@ pub(crate) fn check(disk: &dyn Disk, dir: &DataDir, role: Role) -> Result<(), St
 /// Marks the directory durably, and returns the line with which the member exits.
 pub fn mark(disk: &dyn Disk, dir: &DataDir, committed: LogIndex) -> String {
     let error = StartError::Contradicted { dir: dir.clone(), committed };
-    match record::write(disk, &dir.member(), NAME, &committed.get()) {
+    match record::write(disk, dir, CONTRADICTED, &committed.get()) {
         Ok(()) => error.to_string(),
         Err(cause) => format!("{error}. Do not start it again, because it is unmarked: {cause}"),
     }
@@ -36,5 +34,5 @@ pub fn mark(disk: &dyn Disk, dir: &DataDir, committed: LogIndex) -> String {
 
 /// Removes the mark, when the directory begins a new history.
 pub fn forget(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
-    record::remove(disk, &dir.member(), NAME)
+    record::remove(disk, dir, CONTRADICTED)
 }

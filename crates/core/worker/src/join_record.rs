@@ -8,27 +8,26 @@
 use node::start::Record;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
+use storage::side_file::AUTO_JOIN;
 
 use crate::bootstrap::{StartError, directory};
 use crate::record;
 
-const NAME: &str = "auto-join";
-
 /// Reads the record. A missing file gives the default record.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Record, StartError> {
-    record::read(disk, &dir.member(), NAME, "remove it and start again")
+    record::read(disk, dir, AUTO_JOIN, "remove it and start again")
 }
 
 /// Stores the record durably. Creates the data directory if necessary.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &Record) -> Result<(), StartError> {
     dir.create(disk).map_err(directory(dir.root(), "create the data directory"))?;
-    record::write(disk, &dir.member(), NAME, record)
+    record::write(disk, dir, AUTO_JOIN, record)
 }
 
 /// Replaces an existing record with the default one. It writes whatever the file has, because a
 /// killed process may not have synced it.
 pub(crate) fn reset(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
-    let path = dir.member().join(NAME);
+    let path = AUTO_JOIN.path(dir);
     if disk.exists(&path).map_err(directory(&path, "read"))? {
         write(disk, dir, &Record::default())?;
     }

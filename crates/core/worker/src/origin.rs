@@ -8,13 +8,12 @@ use proto::raftpb::Entry;
 use proto::walpb;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
+use storage::side_file::ORIGIN;
 use store::identity::FIRST_TERM;
 use store::{ReadError, Store};
 
 use crate::bootstrap::{StartError, directory};
 use crate::record;
-
-const NAME: &str = "origin";
 
 /// The origin of a store that has applied no entry since its restore. Reads every row.
 pub fn of(store: &Store) -> Result<Origin, ReadError> {
@@ -60,16 +59,16 @@ pub(crate) fn establish(
 /// Reads the record, if the directory has one.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<Record>, StartError> {
     let remedy = "copy it from another member, or remove only this file if no other member has one";
-    record::read(disk, &dir.member(), NAME, remedy)
+    record::read(disk, dir, ORIGIN, remedy)
 }
 
 /// Stores the record durably. Creates the data directory if necessary.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &Record) -> Result<(), StartError> {
     dir.create(disk).map_err(directory(dir.root(), "create the data directory"))?;
-    record::write(disk, &dir.member(), NAME, record)
+    record::write(disk, dir, ORIGIN, record)
 }
 
 /// Removes a record that has outlived its log and its database.
 pub fn forget(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
-    record::remove(disk, &dir.member(), NAME)
+    record::remove(disk, dir, ORIGIN)
 }

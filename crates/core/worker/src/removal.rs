@@ -4,26 +4,24 @@
 use node::start::Removal;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
+use storage::side_file::REMOVED;
 
 use crate::bootstrap::StartError;
 use crate::record;
-
-/// The name of the file in the data directory.
-pub const NAME: &str = "removed";
 
 /// Reads the note, if the directory has one.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<Removal>, StartError> {
     let remedy = "remove it, and make sure that --initial-cluster lists the voters of the cluster \
                   that this member has left";
-    record::read(disk, dir.root(), NAME, remedy)
+    record::read(disk, dir, REMOVED, remedy)
 }
 
 /// Stores the note durably.
 pub fn write(disk: &dyn Disk, dir: &DataDir, removal: &Removal) -> Result<(), StartError> {
-    record::write(disk, dir.root(), NAME, removal)
+    record::write(disk, dir, REMOVED, removal)
 }
 
 /// Removes the note, once the directory's new member has reached its cluster.
 pub fn forget(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
-    record::remove(disk, dir.root(), NAME)
+    record::remove(disk, dir, REMOVED)
 }

@@ -13,13 +13,10 @@ use base::Term;
 use node::start::{Stamp, StampRecord, Stamps};
 use storage::datadir::DataDir;
 use storage::disk::Disk;
-use storage::wal::STAMPS;
+use storage::side_file::{OLD_STAMPS, STAMPS};
 
 use crate::bootstrap::{Opened, StartError, directory, members_after};
 use crate::record;
-
-const OLD_FILE: &str = STAMPS[0];
-const FILE: &str = STAMPS[1];
 
 const REMEDY: &str =
     "copy it from another member, or remove only this file if there is no other member";
@@ -46,7 +43,7 @@ pub fn establish(
         return Ok(stamps);
     }
     let stored = stored?;
-    if disk.exists(&dir.wal().join(OLD_FILE)).is_ok_and(|exists| exists) {
+    if disk.exists(&OLD_STAMPS.path(dir)).is_ok_and(|exists| exists) {
         // The old file is enough, so a full disk must not keep the member from starting.
         let _unwritten = write(disk, dir, &stored);
     }
@@ -78,12 +75,12 @@ pub fn fork(
 
 /// Reads the record. A directory without the file gives the default record.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<StampRecord, StartError> {
-    let has_old = disk.exists(&dir.wal().join(OLD_FILE)).map_err(directory(dir.wal(), "read"))?;
-    record::read(disk, dir.wal(), if has_old { OLD_FILE } else { FILE }, REMEDY)
+    let has_old = disk.exists(&OLD_STAMPS.path(dir)).map_err(directory(dir.wal(), "read"))?;
+    record::read(disk, dir, if has_old { OLD_STAMPS } else { STAMPS }, REMEDY)
 }
 
 /// Stores the record durably.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &StampRecord) -> Result<(), StartError> {
-    record::write(disk, dir.wal(), FILE, record)?;
-    record::remove(disk, dir.wal(), OLD_FILE)
+    record::write(disk, dir, STAMPS, record)?;
+    record::remove(disk, dir, OLD_STAMPS)
 }

@@ -10,10 +10,9 @@ use std::time::Duration;
 use base::{Clock, ClusterId};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Open, with_suffix};
+use storage::side_file::TOKENS;
 use store::Shared;
 use store::auth::{TABLE_BYTES_MAX, TokenTable};
-
-const NAME: &str = "tokens";
 
 /// The file of one member.
 pub struct TokenFile<'a> {
@@ -36,7 +35,7 @@ impl TokenFile<'_> {
 
     /// Replaces the file, or removes it if the member has no tokens.
     pub fn save(&self) -> io::Result<()> {
-        let (disk, path, unix_ms) = (self.disk, self.dir.member().join(NAME), self.clock.unix_ms());
+        let (disk, path, unix_ms) = (self.disk, TOKENS.path(self.dir), self.clock.unix_ms());
         let mut table = TokenTable::of(self.store, self.cluster, &[], self.clock.now());
         if table.is_empty() {
             return if disk.exists(&path)? { disk.remove(&path) } else { Ok(()) };
@@ -52,7 +51,7 @@ impl TokenFile<'_> {
     /// Gives the member the tokens of the file, with the downtime added to their idle times.
     /// Ignores a file that is damaged, belongs to another database, or is newer than the clock.
     pub fn load(&self) -> io::Result<()> {
-        let path = self.dir.member().join(NAME);
+        let path = TOKENS.path(self.dir);
         if !self.disk.exists(&path)? {
             return Ok(());
         }

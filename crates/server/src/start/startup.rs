@@ -15,7 +15,8 @@ use node::CommitPace;
 use peer::{ConnectionTimeouts, Dial};
 use process::ports::Port;
 use storage::datadir::DataDir;
-use storage::disk::Real;
+use storage::disk::{LOST_AND_FOUND, Real};
+use storage::side_file::REMOVED;
 use storage::{bolt, wal};
 use tokio::runtime::Handle;
 use worker::bootstrap::FileOptions;
@@ -80,7 +81,7 @@ fn children(root: &str) -> io::Result<(bool, bool)> {
         match name.to_str() {
             Some("member") => is_member = true,
             Some("proxy") => is_proxy = true,
-            Some(worker::removal::NAME | storage::disk::LOST_AND_FOUND) => {}
+            Some(name) if [REMOVED.name, LOST_AND_FOUND].contains(&name) => {}
             _ => logging::warn("found invalid file under data directory")
                 .field("filename", &name.to_string_lossy())
                 .field("data-dir", root)

@@ -14,6 +14,7 @@ use base::MemberId;
 use config::Config;
 use member::Member;
 use storage::datadir::DataDir;
+use storage::side_file::QUOTA_ALARM;
 use tokio::sync::watch;
 
 use crate::access::limits;
@@ -39,7 +40,10 @@ pub(crate) fn start(api: &Api, config: &Config, leaderless: watch::Sender<u64>) 
     net::spawn(peers::ask_health(member.clone()));
     net::spawn(release_watch_views(Arc::clone(core)));
     if config.auto_disarm_nospace {
-        net::spawn(reclaim::run(Arc::clone(core), DataDir::new(&config.data_dir).quota_alarm()));
+        net::spawn(reclaim::run(
+            Arc::clone(core),
+            QUOTA_ALARM.path(&DataDir::new(&config.data_dir)),
+        ));
     }
     if config.auto_compaction_when_full {
         net::spawn(when_full::run(Arc::clone(core)));

@@ -70,9 +70,6 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 /// and the database each grow by about two segments between two purges.
 const FREE_SEGMENTS_MIN: usize = 6;
 
-/// The names of two equal files of Quorate's own among the segments: see `worker::stamps`.
-pub const STAMPS: [&str; 2] = ["stamps.tmp", "stamps.json"];
-
 /// Options for writing a WAL.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {

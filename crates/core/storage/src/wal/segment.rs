@@ -9,6 +9,7 @@ use base::LogIndex;
 use super::error::{Context, Error};
 use super::etcd2;
 use crate::disk::{Disk, File, LOST_AND_FOUND, Lock, Open};
+use crate::side_file::SideFile;
 
 /// The file names for spare segments. They alternate, so that a new spare never has the name of the
 /// previous spare.
@@ -74,9 +75,9 @@ pub(crate) fn foreign_file(disk: &dyn Disk, dir: &Path) -> io::Result<Option<Pat
         names => names?,
     };
     let is_spare = |name: &Path| SPARES.iter().any(|spare| name == Path::new(spare));
-    let is_stamps =
-        |name: &Path| super::STAMPS.iter().any(|it| name.to_string_lossy().starts_with(it));
-    let is_own = |name: &PathBuf| Name::parse(name).is_some() || is_spare(name) || is_stamps(name);
+    let is_side_file = |name: &Path| name.to_str().is_some_and(SideFile::is_in_wal);
+    let is_own =
+        |name: &PathBuf| Name::parse(name).is_some() || is_spare(name) || is_side_file(name);
     let is_foreign = |name: &PathBuf| !is_own(name) && name != LOST_AND_FOUND;
     Ok(names.into_iter().find(is_foreign).map(|name| dir.join(name)))
 }

@@ -9,6 +9,7 @@ use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, HardState};
 use storage::bolt::Database;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Open, SimDisk};
+use storage::side_file::{OLD_STAMPS, STAMPS};
 use storage::{bolt, wal};
 use store::StoreOptions;
 use worker::bootstrap::{
@@ -158,9 +159,9 @@ fn stamps_in_the_old_file_win_and_move_to_the_new_one() {
     opened.restored.hard_state.term = Some(2);
     let mut newer = first.record().clone();
     newer.stamps.insert(77, Stamp(7));
-    let [old, new] = wal::STAMPS.map(|name| directory().wal().join(name));
+    let [old, new] = [OLD_STAMPS, STAMPS].map(|file| file.path(&directory()));
     for has_both in [true, false] {
-        storage::record::write(&*disk, directory().wal(), wal::STAMPS[0], &newer).unwrap();
+        OLD_STAMPS.write(&*disk, directory().wal(), &newer).unwrap();
         if !has_both {
             disk.remove(&new).unwrap();
         }

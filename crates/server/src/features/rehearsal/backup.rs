@@ -11,13 +11,12 @@ use grpc::blocking;
 use peer::client::ClientError;
 use serde::{Deserialize, Serialize};
 use storage::disk::Real;
+use storage::side_file::BACKUP_SEEN;
 use store::Member;
 use tokio::task::JoinSet;
 
 use super::ledger::{Obstacle, Verdict};
 use crate::settings::data_dir;
-
-const NAME: &str = "backup-seen";
 
 /// The content of the file.
 #[derive(Serialize, Deserialize)]
@@ -28,8 +27,8 @@ struct Seen {
 
 pub(super) async fn check(running: &Config, own: &member::Member, members: &[Member]) -> Verdict {
     let dir = data_dir::of(running).member();
-    let path = dir.join(NAME);
-    let Ok(Ok(seen)) = blocking(move || storage::record::read::<Option<Seen>>(&Real, &path)).await
+    let parent = dir.clone();
+    let Ok(Ok(seen)) = blocking(move || BACKUP_SEEN.read::<Option<Seen>>(&Real, &parent)).await
     else {
         return Verdict::Unknown;
     };
@@ -39,7 +38,7 @@ pub(super) async fn check(running: &Config, own: &member::Member, members: &[Mem
     };
     match (maker, seen.unwrap_or_default()) {
         (Ok(Some(member)), None) => {
-            let write = move || storage::record::write(&Real, &dir, NAME, &Seen { member });
+            let write = move || BACKUP_SEEN.write(&Real, &dir, &Seen { member });
             // A full disk is reported elsewhere, and the next round tries again.
             let _failed = blocking(write).await;
             Verdict::Clear
@@ -53,7 +52,8 @@ pub(super) async fn check(running: &Config, own: &member::Member, members: &[Mem
             ),
             format!(
                 "set --backup-to on the members, and restart one at a time; if the backup has \
-                 ended on purpose, delete the file member/{NAME} in their data directories"
+                 ended on purpose, delete the file member/{} in their data directories",
+                BACKUP_SEEN.name
             ),
         )),
     }

@@ -20,6 +20,7 @@ use cli::command::{Args, Call, Command};
 use cli::failure::{self, Failure, Outcome};
 use storage::datadir::DataDir;
 use storage::disk::{self, Disk as _, Lock, Open, Real};
+use storage::side_file::SideFile;
 use storage::wal::{self, ReadLocks};
 
 use crate::files::{check_exists, check_unpacked, data_dir, parent, path, retry_while_locked};
@@ -161,24 +162,17 @@ fn classify(at: &Path, wal_dir: &str) -> Outcome<PathKind> {
 /// Describes a file of a data directory that is neither a log segment, a snapshot nor a database.
 /// Reading such a file as a database would report damage where there is none.
 fn auxiliary_file(file: &Path) -> Option<&'static str> {
+    // The name of the parent counts, which a relative path may lack.
+    let file = &std::path::absolute(file).ok()?;
     let name = file.file_name()?.to_str()?;
     let is_temporary = name.starts_with("tmp") || name.starts_with("db.tmp");
     Some(match name {
-        "db.sums" => "the checksum file of a database",
-        "origin" if parent(file).ends_with("member") => "the record of a restore",
-        _ if wal::STAMPS.iter().any(|it| name.starts_with(it)) => {
-            "the stamps of the cluster's founders"
-        }
-        "removed" => "the note of a removed member",
-        worker::contradiction::NAME => "the mark of a member that its leader has contradicted",
-        "quota-alarm" => "the record of a NOSPACE alarm",
-        "tokens" | "tokens.tmp" if parent(file).ends_with("member") => "a table of login tokens",
         "0.tmp" | "1.tmp" => "the space reserved for the next log segment",
         _ if name.ends_with(".wal.broken") || name.ends_with(".snap.broken") => {
             "an incomplete file that the member has set aside"
         }
         _ if is_temporary && parent(file).ends_with("member/snap") => "a temporary file",
-        _ => return None,
+        _ => SideFile::at(file)?.what,
     })
 }
 

@@ -24,12 +24,19 @@ fn restored(dir: &Path) -> PathBuf {
 #[test]
 fn auxiliary_files_are_not_mistaken_for_damaged_databases() {
     let dir = tempfile::tempdir().unwrap();
-    for name in ["db.sums", "quota-alarm", "0.tmp", "0-0.wal.broken"] {
+    std::fs::create_dir(dir.path().join("member")).unwrap();
+    let in_member = ["member/auto-join", "member/backup", "member/backup-seen"];
+    for name in ["db.sums", "quota-alarm", "0.tmp", "0-0.wal.broken"].into_iter().chain(in_member) {
         let file = dir.path().join(name);
         std::fs::write(&file, "1").unwrap();
         let error = refused(&["inspect", file.to_str().unwrap()]);
         assert!(error.ends_with("inspect the data directory instead"), "{error}");
     }
+    // A snapshot may have the name of a side file.
+    let named = dir.path().join("backup");
+    let saved = snapshot(&database(&SimDisk::new(0), Path::new("/db")), dir.path());
+    std::fs::rename(saved, &named).unwrap();
+    assert_eq!(report(&named).database.unwrap().revision, REVISION);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use proto::etcdserverpb::{AlarmMember, Metadata};
 use storage::bolt::{self, Previous, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk as _, Real};
+use storage::side_file::BACKUP;
 use storage::snap::Snapshots;
 use storage::wal::{self, ReadLocks, Salvaged};
 use store::{Damage, Member, OpenError, Store, Version, history, schema};
@@ -109,8 +110,8 @@ impl Source {
         match record::read(&Real, &this.dir.member()) {
             Ok(record) => this.record = record,
             Err(error) => {
-                let (member, error) = (this.dir.member(), go::error_text(&error));
-                this.damage.push(format!("{}: {error}", member.join("backup").display()));
+                let (path, error) = (BACKUP.path(&this.dir), go::error_text(&error));
+                this.damage.push(format!("{}: {error}", path.display()));
             }
         }
         Ok(this)

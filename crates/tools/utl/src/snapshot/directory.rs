@@ -26,6 +26,7 @@ use cli::failure::Outcome;
 use cli::output::warn_unless_private;
 use storage::datadir::{self, DataDir};
 use storage::disk::{Disk as _, LOST_AND_FOUND, Real, with_suffix};
+use storage::side_file::REMOVED;
 use storage::wal;
 
 use crate::fail;
@@ -81,7 +82,7 @@ pub(crate) fn check_free(flag: &str, dir: &DataDir) -> Outcome {
     let (root, wal) = (dir.root(), dir.wal());
     let quoted = |path: &Path| go::quote(path.as_os_str().as_encoded_bytes());
     if exists(root) {
-        let matters = |name: &PathBuf| name != LOST_AND_FOUND && name != worker::removal::NAME;
+        let matters = |name: &PathBuf| name != LOST_AND_FOUND && name != REMOVED.name;
         let names = Real.list(root).map(|names| Vec::from_iter(names.into_iter().filter(matters)));
         match names.as_deref() {
             Ok([]) => {}
