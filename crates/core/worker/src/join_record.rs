@@ -41,9 +41,7 @@ pub fn erase_nonce(disk: &dyn Disk, dir: &DataDir) -> Result<Record, StartError>
     if record.nonce.take().is_some() {
         // A killed process may have created the WAL without syncing the names of its first segment
         // and its directory.
-        for path in dir.wal().ancestors().take(2).filter(|it| !it.as_os_str().is_empty()) {
-            disk.sync_dir(path).map_err(directory(path, "sync"))?;
-        }
+        storage::wal::sync_names(disk, dir.wal())?;
         write(disk, dir, &record)?;
     }
     Ok(record)

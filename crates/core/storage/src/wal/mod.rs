@@ -272,7 +272,9 @@ impl Wal {
         // What `claim_dir` has removed must not return beside the segment.
         wal.sync_dir(dir)?;
         wal.publish_tail()?;
-        wal.sync_parent()?;
+        if options.sync {
+            sync_parent(&*wal.disk, dir)?;
+        }
         wal.prepare_spare();
         Ok(wal)
     }
@@ -291,16 +293,7 @@ impl Wal {
     /// sync, they may exist only in the page cache, yet raft will treat the entries as stable.
     fn settle(&mut self) -> Result<(), Error> {
         self.sync()?;
-        self.sync_dir(&self.dir)?;
-        self.sync_parent()
-    }
-
-    fn sync_parent(&self) -> Result<(), Error> {
-        match self.dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent)) {
-            // This process cannot have created the directory in such a parent.
-            Err(Error::Io { source, .. }) if cannot_sync(&source) => Ok(()),
-            synced => synced,
-        }
+        if self.options.sync { sync_names(&*self.disk, &self.dir) } else { Ok(()) }
     }
 
     /// Appends entries and then the hard state. They are durable after the next [`Self::sync`], or
@@ -522,6 +515,21 @@ impl Wal {
 
     fn sync_dir(&self, dir: &Path) -> Result<(), Error> {
         if self.options.sync { self.disk.sync_dir(dir).context("sync", dir) } else { Ok(()) }
+    }
+}
+
+/// Makes the names of the segments in `dir` durable, and the name of `dir` itself.
+pub fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    disk.sync_dir(dir).context("sync", dir)?;
+    sync_parent(disk, dir)
+}
+
+fn sync_parent(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    let Some(parent) = dir.parent() else { return Ok(()) };
+    match disk.sync_dir(parent) {
+        // This process cannot have created the directory in such a parent.
+        Err(error) if cannot_sync(&error) => Ok(()),
+        synced => synced.context("sync", parent),
     }
 }
 

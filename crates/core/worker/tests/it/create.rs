@@ -1,5 +1,7 @@
 //! Tests creating a member's data directory, and leaving a cluster with `--force-new-cluster`.
 
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::{ClusterId, LogIndex, MemberId, Rng};
@@ -8,7 +10,7 @@ use prost::Message;
 use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, HardState};
 use storage::bolt::Database;
 use storage::datadir::DataDir;
-use storage::disk::{Disk, Open, SimDisk};
+use storage::disk::{Disk, File, Open, SimDisk};
 use storage::side_file::{OLD_STAMPS, STAMPS};
 use storage::{bolt, wal};
 use store::StoreOptions;
@@ -94,6 +96,60 @@ fn a_log_that_a_killed_process_has_named_is_durable_once_the_nonce_is_erased() {
             assert!(dir.is_initialized(&after).unwrap(), "killed at operation {operation}");
         }
     }
+}
+
+/// A disk on which syncing the directory `/mounts` fails with this error.
+struct Unsyncable(SimDisk, io::ErrorKind);
+
+impl Disk for Unsyncable {
+    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
+        self.0.open(path, how)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.0.create_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        self.0.list(path)
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.0.exists(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.remove(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        if path == "/mounts" { Err(self.1.into()) } else { self.0.sync_dir(path) }
+    }
+}
+
+#[test]
+fn the_nonce_is_erased_although_the_parent_of_the_log_is_read_only() {
+    let identity = Identity { member: MemberId(7), cluster: ClusterId(9) };
+    let (disk, dir) = (SimDisk::new(1), directory().with_wal("/mounts/wal"));
+    disk.create_dir_all(dir.wal()).unwrap();
+    let read_only: Arc<dyn Disk> =
+        Arc::new(Unsyncable(disk.clone(), io::ErrorKind::ReadOnlyFilesystem));
+    let record = Record { nonce: Some(Nonce(1)), ..Record::default() };
+    join_record::write(&*read_only, &dir, &record).unwrap();
+    bootstrap::join(&read_only, &dir, identity, &files()).unwrap();
+    // Any other failure may mean that the name of the log is not durable.
+    join_record::erase_nonce(&Unsyncable(disk.clone(), io::ErrorKind::Other), &dir).unwrap_err();
+    assert!(join_record::read(&disk, &dir).unwrap().nonce.is_some());
+    join_record::erase_nonce(&*read_only, &dir).unwrap();
+    assert!(join_record::read(&disk, &dir).unwrap().nonce.is_none());
 }
 
 #[test]
