@@ -47,7 +47,8 @@ use crate::damaged::{self, Damaged};
 use crate::inspect::{Found, check_database, check_log, last_entry};
 pub use crate::inspect::{check_new, read_identity, read_members};
 use crate::old_members::OldMembers;
-use crate::v2_migration::{Inspection, LastSnapshot, V2Data};
+use crate::recorded::{Recorded, read_snapshot};
+use crate::v2_migration::{V2Data, predates_databases};
 use crate::{origin, staging};
 
 /// The reasons why a member cannot start. Each message is a single line, and each reason has a
@@ -276,6 +277,12 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Decodes the log's metadata record.
+    pub fn decode(metadata: &[u8]) -> Result<Self, proto::DecodeError> {
+        let ids: Metadata = proto::decode(metadata)?;
+        Ok(Self { member: MemberId(ids.node_id()), cluster: ClusterId(ids.cluster_id()) })
+    }
+
     /// The identity, encoded as the log's metadata record.
     pub(crate) fn metadata(self) -> Bytes {
         let metadata =
@@ -294,7 +301,7 @@ pub struct InitialMember {
 }
 
 /// The options for a member's log and database files.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct FileOptions {
     /// The options for the write-ahead log.
     pub wal: wal::Options,
@@ -376,8 +383,9 @@ pub fn create_with_id(
     };
     let founding = first_members(name, members, token, cluster);
     if let Some(Interrupted { log, is_opened }) = &interrupted {
-        let is_ours =
-            founding.as_ref().is_ok_and(|(_, identity)| identity.metadata() == *log.metadata());
+        let is_ours = founding
+            .as_ref()
+            .is_ok_and(|(_, identity)| identity.metadata() == log.contents().metadata);
         if *is_opened && !is_ours {
             // This member joined an existing cluster, and is waiting for its leader.
             return Ok(());
@@ -393,7 +401,9 @@ pub fn create_with_id(
     dir.create(&**disk).map_err(directory(dir.root(), "create the data directory"))?;
     let mut wal = match interrupted {
         // Only the IDs must match: the configured names may have changed since the first start.
-        Some(Interrupted { log, .. }) if *log.metadata() == metadata => log.open(options.wal)?.wal,
+        Some(Interrupted { log, .. }) if log.contents().metadata == metadata => {
+            log.open(options.wal)?.wal
+        }
         Some(_) => return Err(StartError::Interrupted),
         None => Wal::create(Arc::clone(disk), dir.wal(), metadata, options.wal)?,
     };
@@ -483,7 +493,7 @@ fn read_interrupted(
     let log = Locked::read(Arc::clone(disk), dir.wal(), &start)?;
     // The log may have the first entries but lack the hard state that commits them.
     let is_opened = entry.is_some();
-    Ok((log.hard_state().commit() == 0).then_some(Interrupted { log, is_opened }))
+    Ok((log.contents().hard_state.commit() == 0).then_some(Interrupted { log, is_opened }))
 }
 
 /// The purpose for which a data directory is opened.
@@ -513,38 +523,39 @@ pub fn open(
     let is_unconfirmed = role == Role::UnconfirmedMember;
     let role = if is_unconfirmed { Role::Member } else { role };
     crate::contradiction::check(&**disk, dir, role)?;
-    let at = wal::snapshots(&**disk, dir.wal())?.pop().unwrap_or_default();
-    let files = LastSnapshot { disk, dir, at: &at };
+    let at = wal::last_snapshot(&**disk, dir.wal())?;
     let (mut found, founders) = match Found::inspect(disk, dir, options, LogIndex(at.index())) {
         Err(StartError::DatabaseBehind { database: LogIndex(0), snapshot }) => {
-            let founders = files.founders();
+            let founders = read_snapshot(disk, dir, &at).ok().filter(predates_databases);
             let behind = StartError::DatabaseBehind { database: LogIndex(0), snapshot };
             (Found::Missing, Some(founders.ok_or(behind)?))
         }
         found => (found?, None),
     };
-    let log = Locked::read(Arc::clone(disk), dir.wal(), &at)?;
-    let identity = check_log(dir, &log, &at, found.index())?;
+    let locked = Locked::read(Arc::clone(disk), dir.wal(), &at)?;
+    let log = locked.contents();
+    let recorded = Recorded { disk, dir, log };
+    let identity = check_log(dir, log, found.index())?;
     let store = store(identity);
     let mut inspected = found.load(&store, now)?;
-    let (found, damage) = damaged::check_repairable(found, role, files, &log, store.learners_max)?;
+    let (found, damage) = damaged::check_repairable(found, role, recorded, store.learners_max)?;
     if let Some(store) = &inspected {
-        check_database(dir, identity.member, store, &log, &at)?;
+        check_database(dir, identity.member, store, log)?;
     }
     let old_members =
-        OldMembers::read(files, &log, inspected.as_ref(), identity.member, store.learners_max);
+        OldMembers::read(recorded, inspected.as_ref(), identity.member, store.learners_max);
     if let (Some(store), Some(old)) = (&mut inspected, &old_members) {
         store.correct_members(&old.applied);
     }
     if role == Role::Leaver {
-        let commit = log.hard_state().commit();
-        let entries = log.entries().iter();
+        let commit = log.hard_state.commit();
+        let entries = log.entries.iter();
         let entries = entries.filter(|entry| !is_pending_removal(entry, identity.member, commit));
         members_to_leave(identity.member, inspected.as_ref(), entries)?;
     }
-    let (state, serves_v2, drops_v2) = (inspected.as_ref(), store.serves_v2, store.drops_v2);
+    let state = inspected.as_ref();
     let v2_data = match &damage {
-        None => Inspection { files, log: &log, state, role, serves_v2, drops_v2 }.inspect()?,
+        None => V2Data::find(recorded, state, role, &store)?,
         // Any v2 keys will come with the replacement database.
         Some(_) => None,
     };
@@ -553,7 +564,7 @@ pub fn open(
     {
         return Err(StartError::PeersUnconfirmed(old.unconfirmed.clone()));
     }
-    let fresh_restore = state.filter(|store| origin::is_fresh_restore(store, &at, log.entries()));
+    let fresh_restore = state.filter(|store| origin::is_fresh_restore(store, log));
     let is_fresh_restore = fresh_restore.is_some();
     let unhashed = fresh_restore.filter(|_| !staging::has_published(&**disk, dir, identity));
     // Everything is checked; changes begin here.
@@ -561,7 +572,7 @@ pub fn open(
     let recovered = found.replaces();
     // A received database is loaded again after it has been renamed.
     let inspected = inspected.filter(|_| recovered.is_none());
-    let wal::Opened { wal, hard_state, entries, repaired, .. } = log.open(options.wal)?;
+    let wal::Opened { wal, hard_state, entries, repaired, .. } = locked.open(options.wal)?;
     let mut database = found.take(disk, dir, options)?;
     let is_replaced = recovered.is_some() || damage.is_some();
     crate::seal::choose(&mut database, role, is_replaced, hard_state.commit(), now)?;
@@ -732,7 +743,8 @@ fn members_to_leave<'a>(
 }
 
 /// The members after `entries` are applied to `state` or, without a state, to `founders`. The
-/// value is true for a learner.
+/// value is true for a learner. As in etcd's forced start, every change counts, even one that would
+/// be rejected; [`Recorded::members_at`] gives the members that applying yields.
 pub(crate) fn members_after<'a>(
     state: Option<&Store>,
     founders: BTreeSet<MemberId>,

@@ -10,13 +10,12 @@
 
 use base::LogIndex;
 use proto::raftpb::{ConfState, EntryType};
-use storage::wal::Locked;
 use store::membership::Membership;
 use store::schema::ConfStateRow;
 
 use crate::bootstrap::{Role, StartError};
 use crate::inspect::Found;
-use crate::v2_migration::LastSnapshot;
+use crate::recorded::Recorded;
 
 /// The state that a member starts with when its database is damaged.
 pub(crate) struct Damaged {
@@ -32,12 +31,11 @@ pub(crate) struct Damaged {
 pub(crate) fn check_repairable(
     found: Found,
     role: Role,
-    files: LastSnapshot<'_>,
-    log: &Locked,
+    recorded: Recorded<'_>,
     learners_max: usize,
 ) -> Result<(Found, Option<Damaged>), StartError> {
     let Found::Damaged(error) = found else { return Ok((found, None)) };
-    match rebuild_members(files, log, learners_max) {
+    match rebuild_members(recorded, learners_max) {
         Some((members, conf_state))
             if role == Role::Member && conf_state.voters.len() + conf_state.learners.len() > 1 =>
         {
@@ -50,26 +48,26 @@ pub(crate) fn check_repairable(
 
 /// The members as of the commit index of the log; `None` when they cannot be known.
 fn rebuild_members(
-    files: LastSnapshot<'_>,
-    log: &Locked,
+    recorded: Recorded<'_>,
     learners_max: usize,
 ) -> Option<(Membership, ConfStateRow)> {
-    let commit = raft::proven_commit(LogIndex(log.hard_state().commit()), log.entries()).get();
-    let mut committed = log.entries().iter().take_while(|entry| entry.index() <= commit);
-    let recorded = files.at.conf_state.as_ref().map(row_of);
-    let in_file = files.read().ok().map(|old| old.membership().clone()).filter(|members| {
+    let log = recorded.log;
+    let commit = raft::proven_commit(LogIndex(log.hard_state.commit()), &log.entries).get();
+    let mut committed = log.entries.iter().take_while(|entry| entry.index() <= commit);
+    let in_record = log.start.conf_state.as_ref().map(row_of);
+    let in_file = recorded.snapshot().ok().filter(|snapshot| {
         // Cross-check with the log's snapshot record, which lists the members since etcd 3.5.
-        recorded.as_ref().is_none_or(|recorded| *recorded == members.conf_state())
+        in_record.as_ref().is_none_or(|row| *row == snapshot.membership().conf_state())
     });
     match in_file {
-        Some(mut members) => {
-            committed.for_each(|entry| members.replay(entry, learners_max));
+        Some(snapshot) => {
+            let members = recorded.members_at(&snapshot, commit, learners_max);
             let conf_state = members.conf_state();
             Some((members.without_version(), conf_state))
         }
         // Whether a change was rejected depends on the members' URLs, which only the file has.
         None if committed.any(|entry| entry.r#type() == EntryType::EntryConfChange) => None,
-        None => Some((Membership::default(), recorded?)),
+        None => Some((Membership::default(), in_record?)),
     }
 }
 

@@ -10,14 +10,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::{ClusterId, LogIndex, MemberId, Moment};
-use proto::etcdserverpb::Metadata;
+use base::{LogIndex, MemberId, Moment};
 use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
-use proto::walpb;
 use storage::bolt::{self, Database};
 use storage::datadir::{self, DataDir};
 use storage::disk::{Disk, Open};
-use storage::wal::{self, Locked};
+use storage::wal::{self, Contents};
 use store::{Member, Store, StoreOptions, schema};
 
 use crate::bootstrap::{FileOptions, Identity, StartError, directory};
@@ -189,23 +187,22 @@ fn is_nonempty_file(disk: &dyn Disk, path: &Path) -> Result<bool, StartError> {
 /// index, or if it has committed entries that only etcd can apply.
 pub(crate) fn check_log(
     dir: &DataDir,
-    log: &Locked,
-    at: &walpb::Snapshot,
+    log: &Contents,
     database: LogIndex,
 ) -> Result<Identity, StartError> {
-    let metadata: Metadata = proto::decode(log.metadata().clone()).map_err(StartError::Metadata)?;
-    let last = LogIndex(log.entries().last().map_or(at.index(), Entry::index));
+    let identity = Identity::decode(&log.metadata).map_err(StartError::Metadata)?;
+    let last = LogIndex(log.entries.last().map_or(log.start.index(), Entry::index));
     if database > last {
         return Err(StartError::LogBehind { dir: dir.wal().into(), last, database });
     }
-    let commit = log.hard_state().commit();
-    for entry in log.entries().iter().take_while(|entry| entry.index() <= commit) {
+    let commit = log.hard_state.commit();
+    for entry in log.entries.iter().take_while(|entry| entry.index() <= commit) {
         // Requests of v2 clients are checked later, by the inspection of the v2 data.
         if !store::is_of_users(entry) {
             Store::check(entry)?;
         }
     }
-    Ok(Identity { member: MemberId(metadata.node_id()), cluster: ClusterId(metadata.cluster_id()) })
+    Ok(identity)
 }
 
 /// Fails if the database belongs to another cluster than the log. All clusters use the same
@@ -214,21 +211,20 @@ pub(crate) fn check_database(
     dir: &DataDir,
     own: MemberId,
     store: &Store,
-    log: &Locked,
-    at: &walpb::Snapshot,
+    log: &Contents,
 ) -> Result<(), StartError> {
     let shared = store.handle();
     let members = shared.members();
     let is_known =
         members.iter().any(|member| member.id == own) || shared.removed_members().contains(&own);
-    if is_known && crate::origin::lacks_restored_log(store, at) {
+    if is_known && crate::origin::lacks_restored_log(store, &log.start) {
         return Err(StartError::LogBeforeRestore(dir.wal().into()));
     }
     if is_known || members.is_empty() {
         return Ok(());
     }
     // A member that joined appears in the database only once the entry that added it is applied.
-    let was_member = at.conf_state.as_ref().is_some_and(|state| {
+    let was_member = log.start.conf_state.as_ref().is_some_and(|state| {
         state.voters.iter().chain(&state.learners).any(|member| *member == own.get())
     });
     let applied = store.applied().0.get();
@@ -240,7 +236,7 @@ pub(crate) fn check_database(
             change.node_id() == own.get() && change.r#type() != ConfChangeType::ConfChangeRemoveNode
         })
     };
-    let mut done = log.entries().iter().take_while(|entry| entry.index() <= applied);
+    let mut done = log.entries.iter().take_while(|entry| entry.index() <= applied);
     if !was_member && !done.any(adds_own) {
         return Ok(());
     }
@@ -266,11 +262,7 @@ pub(crate) fn last_entry(
 
 /// The IDs of the directory's member, if it has a readable log.
 pub fn read_identity(disk: &dyn Disk, dir: &DataDir) -> Option<Identity> {
-    let metadata: Metadata = proto::decode(wal::metadata(disk, dir.wal())?).ok()?;
-    Some(Identity {
-        member: MemberId(metadata.node_id()),
-        cluster: ClusterId(metadata.cluster_id()),
-    })
+    Identity::decode(&wal::metadata(disk, dir.wal())?).ok()
 }
 
 /// The members as of the last commit of the database, or none if it cannot be read.

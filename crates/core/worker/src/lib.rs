@@ -38,6 +38,7 @@ pub mod pump;
 mod purge;
 mod reception;
 mod record;
+pub mod recorded;
 pub mod removal;
 pub mod restored;
 mod seal;
@@ -61,6 +62,7 @@ pub use purge::PurgeWorker;
 pub use reception::Reception;
 pub use snapshot_file::Saved;
 pub use sweep_pace::SweepBounds;
+pub use v2_migration::{FIRST_WITHOUT_V2, V2Fate};
 
 /// A disk failure or corrupt data: the process must log the error and exit. Each message is a
 /// single line.

@@ -17,16 +17,13 @@ use std::collections::BTreeMap;
 use base::MemberId;
 use base::limits::PEER_VERSION_MIN;
 use proto::raftpb::Snapshot;
-use storage::wal::Locked;
 use store::membership::Membership;
 use store::v2::Old;
 use store::{Member, Store, Version};
 
 use crate::install::ReceivedError;
-use crate::v2_migration::{FIRST_WITHOUT_V2, LastSnapshot};
-
-/// Every release sets this cluster version while the version of some member is unknown.
-const UNDECIDED: (u64, u64) = (3, 0);
+use crate::recorded::{Recorded, UNDECIDED};
+use crate::v2_migration::FIRST_WITHOUT_V2;
 
 /// The members according to the snapshot and the log of an older etcd.
 pub(crate) struct OldMembers {
@@ -39,37 +36,30 @@ pub(crate) struct OldMembers {
 impl OldMembers {
     /// Reads the members. Returns `None` unless the cluster may have members older than 3.6.
     pub(crate) fn read(
-        files: LastSnapshot<'_>,
-        log: &Locked,
+        recorded: Recorded<'_>,
         state: Option<&Store>,
         own: MemberId,
         learners_max: usize,
     ) -> Option<Self> {
-        let stored = state.and_then(cluster_version);
+        let (log, stored) = (recorded.log, state.and_then(cluster_version));
         let is_old = match stored {
             Some(version) if version > UNDECIDED => version < FIRST_WITHOUT_V2,
             _ => {
-                let is_old_record = files.at.index() > 0 && files.at.conf_state.is_none();
-                is_old_record || log.entries().iter().any(store::is_legacy_entry)
+                let is_old_record = log.start.index() > 0 && log.start.conf_state.is_none();
+                is_old_record || log.entries.iter().any(store::is_legacy_entry)
             }
         };
         if !is_old {
             return None;
         }
         // A snapshot that cannot be read is reported by the inspection of the v2 keys.
-        let mut members = files.read().ok()?.membership().clone();
-        if files.at.index() > 0 && members.members().next().is_none() {
+        let snapshot = recorded.snapshot().ok()?;
+        if log.start.index() > 0 && snapshot.members().next().is_none() {
             return None;
         }
         let applied_index = state.map_or(0, |store| store.applied().0.get());
-        let commit = log.hard_state().commit().max(applied_index);
-        let mut entries = log.entries().iter().peekable();
-        let mut members_at = |index: u64| {
-            while let Some(entry) = entries.next_if(|entry| entry.index() <= index) {
-                members.replay(entry, learners_max);
-            }
-            members.clone()
-        };
+        let commit = log.hard_state.commit().max(applied_index);
+        let members_at = |index| recorded.members_at(&snapshot, index, learners_max);
         let applied = members_at(applied_index);
         // A change after the commit index may or may not take effect, so both outcomes count.
         let (committed, last) = (members_at(commit), members_at(u64::MAX));
@@ -83,7 +73,8 @@ impl OldMembers {
     }
 }
 
-fn cluster_version(store: &Store) -> Option<(u64, u64)> {
+/// The major and minor version of the cluster, once it is set.
+pub(crate) fn cluster_version(store: &Store) -> Option<(u64, u64)> {
     let version = store.handle().cluster_version();
     version.as_deref().and_then(Version::parse).map(|version| version.pair())
 }

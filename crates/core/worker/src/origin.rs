@@ -4,11 +4,11 @@
 
 use base::{LogIndex, Revision};
 pub use node::origin::{Origin, Record};
-use proto::raftpb::Entry;
 use proto::walpb;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 use storage::side_file::ORIGIN;
+use storage::wal::Contents;
 use store::identity::FIRST_TERM;
 use store::{ReadError, Store};
 
@@ -21,13 +21,12 @@ pub fn of(store: &Store) -> Result<Origin, ReadError> {
     Ok(Origin { revision: view.revision().get(), digest: view.digest()?.0 })
 }
 
-/// Whether a restore has written this state and this log, and no leader has added to them. The log
-/// has `entries` after its snapshot `at`.
-pub(crate) fn is_fresh_restore(store: &Store, at: &walpb::Snapshot, entries: &[Entry]) -> bool {
+/// Whether a restore has written this state and this log, and no leader has added to them.
+pub(crate) fn is_fresh_restore(store: &Store, log: &Contents) -> bool {
     let shared = store.handle();
     // With a tiny `--snapshot-count`, an empty founder has such a snapshot too.
     let has_past = shared.cluster_version().is_some() || shared.revision() > Revision(1);
-    at.term() == FIRST_TERM.0 && entries.is_empty() && has_past
+    log.start.term() == FIRST_TERM.0 && log.entries.is_empty() && has_past
 }
 
 /// Whether a restore has written this state, but not the log whose last snapshot is `at`. Only a

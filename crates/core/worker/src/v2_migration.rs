@@ -15,23 +15,22 @@
 //! etcd or lag behind.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use base::{LogIndex, Moment, Term};
+use base::Moment;
 use proto::raftpb::{Entry, Snapshot, SnapshotMetadata};
 use proto::walpb;
 use storage::datadir::DataDir;
-use storage::disk::Disk;
-use storage::snap::{self, Snapshots};
-use storage::wal::Locked;
+use storage::snap;
 use store::v2::{Census, Old};
-use store::{Store, Version};
+use store::{Store, StoreOptions};
 
 use crate::apply::{conf_state, document};
 use crate::bootstrap::{Opened, Role, StartError, members_after, restore};
+use crate::old_members::cluster_version;
+use crate::recorded::{Recorded, replay_v2};
 
 /// The first cluster version that has no keys of the v2 API.
-pub(crate) const FIRST_WITHOUT_V2: (u64, u64) = (3, 6);
+pub const FIRST_WITHOUT_V2: (u64, u64) = (3, 6);
 
 /// The first version whose members have a database.
 const FIRST_WITH_DATABASE: (u64, u64) = (3, 0);
@@ -49,105 +48,82 @@ pub(crate) struct V2Data {
     is_alone: bool,
 }
 
-/// The inputs for inspecting a data directory for v2 data.
-pub(crate) struct Inspection<'a> {
-    pub(crate) files: LastSnapshot<'a>,
-    pub(crate) log: &'a Locked,
-    /// The store; `None` if there is no database yet.
-    pub(crate) state: Option<&'a Store>,
-    pub(crate) role: Role,
-    pub(crate) serves_v2: bool,
-    pub(crate) drops_v2: bool,
+/// What a start does with the v2 store of an older etcd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum V2Fate {
+    /// The store has nothing to keep.
+    Empty,
+    /// The store is imported.
+    Imported,
+    /// The keys are deleted, as `--v2-deprecation` allows.
+    Dropped,
 }
 
-/// Locates the snapshot file that the log begins with, which holds an older etcd's v2 store.
-#[derive(Clone, Copy)]
-pub(crate) struct LastSnapshot<'a> {
-    pub(crate) disk: &'a Arc<dyn Disk>,
-    pub(crate) dir: &'a DataDir,
-    pub(crate) at: &'a walpb::Snapshot,
-}
-
-impl LastSnapshot<'_> {
-    /// Reads the v2 store from the last snapshot file.
-    pub(crate) fn read(self) -> Result<Old, StartError> {
-        let index = LogIndex(self.at.index());
-        if index == LogIndex(0) {
-            return Ok(Old::default());
+impl V2Fate {
+    /// Decides for `old`, the store of `dir` after its log. Fails if keys would be lost unasked.
+    /// `is_alone` says that the member will be the only one of its cluster.
+    pub fn of(
+        dir: &DataDir,
+        old: &Old,
+        is_alone: bool,
+        options: &StoreOptions,
+    ) -> Result<Self, StartError> {
+        let (dir, census) = (dir.root().to_owned(), old.census());
+        match options.serves_v2 {
+            true if is_alone && old.was_used() => Ok(Self::Imported),
+            _ if census.is_empty() => Ok(Self::Empty),
+            true => Err(StartError::KeysOfSeveral { dir, census }),
+            false if options.drops_v2 => Ok(Self::Dropped),
+            false => Err(StartError::KeysNotServed { dir, census }),
         }
-        let snapshots = Snapshots::new(Arc::clone(self.disk), self.dir.snap());
-        let path = snapshots.path(Term(self.at.term()), index);
-        let read = snapshots.read_recorded(self.at)?;
-        read.and_then(|snapshot| {
-            Old::read(&snapshot.data.unwrap_or_default(), index).map_err(|error| error.to_string())
-        })
-        .map_err(|what| StartError::OldSnapshot { path, what })
-    }
-
-    /// The v2 store of an etcd 2.x, which has no database; `None` for any later version.
-    pub(crate) fn founders(self) -> Option<Old> {
-        let old = self.read().ok()?;
-        let version = old.membership().version()?.pair();
-        (version < FIRST_WITH_DATABASE).then_some(old)
     }
 }
 
-impl Inspection<'_> {
-    /// Finds the v2 data to migrate, and fails if it cannot be migrated. Changes nothing.
-    pub(crate) fn inspect(&self) -> Result<Option<V2Data>, StartError> {
-        let entries = self.log.entries();
+/// Whether the v2 store is that of an etcd 2.x, which has no database.
+pub(crate) fn predates_databases(old: &Old) -> bool {
+    old.membership().version().is_some_and(|version| version.pair() < FIRST_WITH_DATABASE)
+}
+
+impl V2Data {
+    /// Finds the v2 data to migrate, and fails if it cannot be migrated. Changes nothing. `state`
+    /// is `None` if there is no database yet.
+    pub(crate) fn find(
+        recorded: Recorded<'_>,
+        state: Option<&Store>,
+        role: Role,
+        options: &StoreOptions,
+    ) -> Result<Option<Self>, StartError> {
+        let entries = &recorded.log.entries;
         let has_requests = entries.iter().any(store::is_of_users);
-        let shared = self.state.map(Store::handle);
-        let is_native = shared.as_ref().is_some_and(|shared| shared.is_native());
-        let version = shared.and_then(|shared| shared.cluster_version());
-        let version = version.as_deref().and_then(Version::parse).map(|version| version.pair());
+        let is_native = state.is_some_and(|store| store.handle().is_native());
         // The cluster version is set before the first snapshot. If the database has none, the log
         // is still complete and shows any v2 request.
-        let is_new = version.map_or(self.state.is_some(), |version| version >= FIRST_WITHOUT_V2);
+        let version = state.and_then(cluster_version);
+        let is_new = version.map_or(state.is_some(), |version| version >= FIRST_WITHOUT_V2);
         let has_none = is_native || is_new;
         if has_none && !has_requests {
             return Ok(None);
         }
-        let mut old = if is_native { Old::default() } else { self.files.read()? };
+        let mut old = if is_native { Old::default() } else { recorded.snapshot()? };
         if !has_requests && !old.was_used() {
             return Ok(None);
         }
         let founders = old.members().map(|member| member.id).collect();
-        let is_alone = members_after(self.state, founders, entries)?.len() <= 1;
+        let is_alone = members_after(state, founders, entries)?.len() <= 1;
+        let without_keys = Self { keys: None, dropped: None, is_alone };
         if is_native {
-            return Ok(Some(V2Data { keys: None, dropped: None, is_alone }));
+            return Ok(Some(without_keys));
         }
         // With several members, entries after the local commit index may never be committed.
-        let commits_all = is_alone || self.role == Role::Leaver;
-        let commit = if commits_all { u64::MAX } else { self.log.hard_state().commit() };
-        replay(&mut old, entries, commit)?;
-        let census = old.census();
-        let is_wanted = self.serves_v2 && commits_all;
-        if is_wanted && old.was_used() {
-            return Ok(Some(V2Data { keys: Some(Box::new(old)), dropped: None, is_alone }));
-        }
-        if census.is_empty() {
-            return Ok(has_requests.then_some(V2Data { keys: None, dropped: None, is_alone }));
-        }
-        if self.drops_v2 && !self.serves_v2 {
-            return Ok(Some(V2Data { keys: None, dropped: Some(census), is_alone }));
-        }
-        let dir = self.files.dir.root().to_owned();
-        Err(match self.serves_v2 {
-            true => StartError::KeysOfSeveral { dir, census },
-            false => StartError::KeysNotServed { dir, census },
+        let commits_all = is_alone || role == Role::Leaver;
+        let commit = if commits_all { u64::MAX } else { recorded.log.hard_state.commit() };
+        replay_v2(&mut old, entries, commit)?;
+        Ok(match V2Fate::of(recorded.dir, &old, commits_all, options)? {
+            V2Fate::Empty => has_requests.then_some(without_keys),
+            V2Fate::Imported => Some(Self { keys: Some(Box::new(old)), ..without_keys }),
+            V2Fate::Dropped => Some(Self { dropped: Some(old.census()), ..without_keys }),
         })
     }
-}
-
-/// Applies the entries up to `commit` that the v2 store does not have yet.
-fn replay(old: &mut Old, entries: &[Entry], commit: u64) -> Result<(), StartError> {
-    let done = old.upto().get();
-    let entries = entries.iter().filter(|entry| entry.index() > done && entry.index() <= commit);
-    for entry in entries {
-        old.replay(entry).map_err(StartError::OldRequest)?;
-    }
-    Ok(())
 }
 
 impl Opened {
@@ -199,7 +175,7 @@ impl Opened {
         let (entries, state) = (&self.restored.entries, self.restored.hard_state);
         let mut census = None;
         if let Some(mut old) = keys {
-            replay(&mut old, entries, state.commit())?;
+            replay_v2(&mut old, entries, state.commit())?;
             census = Some(old.census());
             self.store.import(*old);
         }

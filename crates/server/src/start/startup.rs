@@ -27,9 +27,6 @@ use crate::settings::refusal::Refusal;
 use crate::settings::start_error::StartError;
 use crate::state::core::random_number;
 
-/// The size of a write-ahead log segment.
-const SEGMENT_BYTES: u64 = 64_000_000;
-
 /// The page size of a new database.
 const PAGE_SIZE: u32 = 4096;
 
@@ -102,7 +99,7 @@ pub(crate) fn is_initialized(directory: &DataDir) -> Result<bool, StartError> {
 pub(crate) fn files(config: &Config) -> FileOptions {
     let sync = !config.unsafe_no_fsync;
     FileOptions {
-        wal: wal::Options { segment_bytes: SEGMENT_BYTES, sync },
+        wal: wal::Options { segment_bytes: wal::SEGMENT_BYTES, sync },
         database: bolt::Options {
             page_size: PAGE_SIZE,
             cache_bytes: memory::page_cache_bytes(memory::limit(config)),

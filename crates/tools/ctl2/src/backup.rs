@@ -71,7 +71,7 @@ fn run(call: &Call) -> Outcome {
     prepare_destination(&to_snap)?;
     let log = Log::read(&snap, &wal, with_v3)?;
     let database = snap.join("db");
-    if log.is_native || has_v2(&database, log.record.conf_state.is_some()) {
+    if log.is_native || has_v2(&database, log.contents.start.conf_state.is_some()) {
         return Err(failed(format!(
             "{}: this database contains the v2 keys, which this command cannot copy; use \
              etcdctl snapshot save with ETCDCTL_API=3",
@@ -147,8 +147,7 @@ fn reported(failure: Failure) -> Failure {
 struct Log {
     /// The newest snapshot, or `None` if the log starts at the first entry.
     snapshot: Option<raftpb::Snapshot>,
-    /// The WAL's record of that snapshot. etcd 3.4 and older store no configuration in it.
-    record: walpb::Snapshot,
+    /// The log after that snapshot. In its record, etcd 3.4 and older store no configuration.
     contents: wal::Contents,
     /// Whether the log contains v2 requests in Quorate's own format, which etcd cannot read.
     is_native: bool,
@@ -169,8 +168,7 @@ impl Log {
             Some((found, record))
         });
         let (snapshot, record) = newest.unzip();
-        let record = record.unwrap_or_default();
-        let mut contents = wal::read(&Real, wal, &record).map_err(failed)?;
+        let mut contents = wal::read(&Real, wal, &record.unwrap_or_default()).map_err(failed)?;
         let is_native = contents.entries.iter().any(|entry| {
             let data = entry.data.clone().unwrap_or_default();
             InternalRaftRequest::decode(data).is_ok_and(|request| request.v2.is_some())
@@ -185,7 +183,7 @@ impl Log {
                 };
             }
         }
-        Ok(Self { snapshot, record, contents, is_native })
+        Ok(Self { snapshot, contents, is_native })
     }
 
     fn write(&self, directory: &Directory) -> Outcome {
@@ -194,12 +192,12 @@ impl Log {
         if let Some(snapshot) = snapshot {
             Snapshots::new(Arc::clone(&disk), directory.snap()).save(snapshot).map_err(failed)?;
         }
-        let options = wal::Options { segment_bytes: wal::SEGMENT_BYTES, sync: true };
+        let options = wal::Options::default();
         let write = || {
             let mut wal = Wal::create(disk, &directory.wal(), new_identity(), options)?;
             if let Some(metadata) = snapshot.and_then(|snapshot| snapshot.metadata.as_ref()) {
                 let conf_state = metadata.conf_state.clone();
-                wal.save_snapshot(&walpb::Snapshot { conf_state, ..self.record.clone() })?;
+                wal.save_snapshot(&walpb::Snapshot { conf_state, ..self.contents.start.clone() })?;
             }
             wal.append(&self.contents.entries, Some(&self.contents.hard_state))?;
             wal.close()

@@ -170,9 +170,8 @@ fn needed_by_log(dir: &Path) -> Outcome<Option<StorageVersion>> {
             .field("error", &error)
             .emit();
     }
-    let at = wal::snapshots(&Real, dir)
+    let at = wal::last_snapshot(&Real, dir)
         .map_err(|error| fail(format!("failed to get the lastest snapshot: {error}")))?;
-    let at = at.last().cloned().unwrap_or_default();
     let log = spinner("Reading the log", || wal::read(&Real, dir, &at))
         .map_err(|error| fail(format!("failed to read wal: {error}")))?;
     let mut needed = None;

@@ -7,15 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::LogIndex;
-use bytes::Bytes;
-use proto::{raftpb, walpb};
+use proto::walpb;
 
 use super::error::Error;
 use super::etcd2;
 use super::record::Encoder;
-use super::replay::{self, Collector, Tail};
+use super::replay::{self, Tail};
 use super::segment::{self, Segment};
-use super::{Opened, Options, Wal, repair};
+use super::{Contents, Opened, Options, Wal, repair};
 use crate::disk::{Disk, Open};
 
 /// A WAL that is locked and has been read, but is not yet open for appends.
@@ -23,7 +22,7 @@ pub struct Locked {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     segments: Vec<Segment>,
-    read: Collector,
+    contents: Contents,
     end: Tail,
     /// The index of the last entry, or of a later snapshot.
     last: LogIndex,
@@ -44,27 +43,19 @@ impl Locked {
             let what = format!("commit index {} but the last entry is {last}", read.state.commit());
             return Err(Error::corrupt(&tail.path, end.offset, what));
         }
-        Ok(Self { disk, dir: dir.to_owned(), segments, read, end, last })
+        let contents = read.into_contents(at, &end);
+        Ok(Self { disk, dir: dir.to_owned(), segments, contents, end, last })
     }
 
-    /// The encoded `etcdserverpb.Metadata` that the WAL was created with.
-    pub fn metadata(&self) -> &Bytes {
-        &self.end.metadata
-    }
-
-    /// The last hard state, or the default when there is none.
-    pub const fn hard_state(&self) -> &raftpb::HardState {
-        &self.read.state
-    }
-
-    /// The consecutive entries that follow the starting snapshot.
-    pub fn entries(&self) -> &[raftpb::Entry] {
-        &self.read.entries
+    /// The records that were read.
+    pub const fn contents(&self) -> &Contents {
+        &self.contents
     }
 
     /// Opens the WAL for appends: truncates a torn end and makes the records read durable.
     pub fn open(self, options: Options) -> Result<Opened, Error> {
-        let Self { disk, dir, mut segments, read, end, last } = self;
+        let Self { disk, dir, mut segments, contents, end, last } = self;
+        let Contents { metadata, hard_state, entries, .. } = contents;
         // Remove spare segments first: on a full disk, the copy of a torn segment needs the space.
         segment::remove_spares(&*disk, &dir)?;
         for segment in &mut segments {
@@ -86,8 +77,8 @@ impl Locked {
             disk,
             dir,
             options,
-            metadata: end.metadata.clone(),
-            state: read.state,
+            metadata: end.metadata,
+            state: hard_state,
             last,
             segments: segments.into(),
             offset: end.offset,
@@ -99,7 +90,6 @@ impl Locked {
         };
         wal.settle()?;
         wal.prepare_spare();
-        let (metadata, hard_state) = (end.metadata, read.state);
-        Ok(Opened { wal, metadata, hard_state, entries: read.entries, repaired })
+        Ok(Opened { wal, metadata, hard_state, entries, repaired })
     }
 }

@@ -79,6 +79,12 @@ pub struct Options {
     pub sync: bool,
 }
 
+impl Default for Options {
+    fn default() -> Self {
+        Self { segment_bytes: SEGMENT_BYTES, sync: true }
+    }
+}
+
 /// A log that is open for appending. Holds the locks of its segments.
 pub struct Wal {
     disk: Arc<dyn Disk>,
@@ -162,6 +168,11 @@ pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<walpb::Snapshot>, Er
     Ok(found)
 }
 
+/// The snapshot at which a start begins to read the log.
+pub fn last_snapshot(disk: &dyn Disk, dir: &Path) -> Result<walpb::Snapshot, Error> {
+    Ok(snapshots(disk, dir)?.pop().unwrap_or_default())
+}
+
 /// Shared read locks on all segments of a WAL.
 pub struct ReadLocks {
     _segments: Vec<Segment>,
@@ -182,6 +193,8 @@ pub fn lock_to_read(disk: &dyn Disk, dir: &Path) -> Result<ReadLocks, Error> {
 
 /// The content of a WAL after a given snapshot.
 pub struct Contents {
+    /// The record of that snapshot.
+    pub start: walpb::Snapshot,
     /// The encoded `etcdserverpb.Metadata` that the WAL was created with.
     pub metadata: Bytes,
     /// The last hard state, or the default when there is none.
@@ -193,7 +206,7 @@ pub struct Contents {
 /// Reads the same records as [`Wal::open`] without locking or modifying. Ignores a torn end.
 pub fn read(disk: &dyn Disk, dir: &Path, at: &walpb::Snapshot) -> Result<Contents, Error> {
     let (_, read, end) = replay::collect(disk, dir, at, Open::Read)?;
-    Ok(Contents { metadata: end.metadata, hard_state: read.state, entries: read.entries })
+    Ok(read.into_contents(at, &end))
 }
 
 /// The sequence numbers of the segments in `dir`, ascending.

@@ -43,6 +43,7 @@ use base::{LogIndex, Term};
 use bytes::Bytes;
 use proto::{Shaped, raftpb, walpb};
 
+use super::Contents;
 use super::error::{Context, Error};
 use super::reader::{Ending, Frame, Reader};
 use super::record::{EntryView, Kind, Record};
@@ -229,7 +230,7 @@ pub(super) struct Collector {
     start: (LogIndex, Term),
     pub(super) state: raftpb::HardState,
     /// The consecutive entries that follow the starting snapshot.
-    pub(super) entries: Vec<raftpb::Entry>,
+    entries: Vec<raftpb::Entry>,
     /// The index of the last entry or snapshot record written.
     pub(super) last: LogIndex,
     /// Whether the record of the starting snapshot has been seen.
@@ -243,6 +244,12 @@ pub(super) struct Collector {
 }
 
 impl Collector {
+    /// The result of a replay that began at the snapshot `start`, and reached `end`.
+    pub(super) fn into_contents(self, start: &walpb::Snapshot, end: &Tail) -> Contents {
+        let (start, metadata) = (start.clone(), end.metadata.clone());
+        Contents { start, metadata, hard_state: self.state, entries: self.entries }
+    }
+
     fn take(&mut self, located: Located<'_>) -> Result<(), Error> {
         match located.record.kind {
             Kind::Entry => self.take_entry(&located),

@@ -19,7 +19,9 @@ use net::Url;
 use storage::datadir::DataDir;
 use storage::disk::Real;
 use storage::wal;
+use store::StoreOptions;
 use store::v2::Census;
+use worker::V2Fate;
 use worker::bootstrap::StartError;
 
 use crate::release::{FIRST_WITHOUT_V2, Line, show};
@@ -180,26 +182,25 @@ fn check_running(dir: &DataDir, config: &Config, report: &mut Report) -> Option<
     let read = (1..READS_MAX).fold(log::read(dir), |read, _| read.or_else(|_| log::read(dir)));
     let remedy = "Check again after you have stopped the member. If no other member runs, omit \
                   --endpoints and unset ETCDCTL_ENDPOINTS for that check.";
-    let unread = |why: &String| {
+    let unread = |error: &StartError| {
+        let why = error.to_string();
         // The rest of the error advises a repair, but the read has probably just met a write.
-        let cause = why.split("; ").next().unwrap_or(why);
+        let cause = why.split("; ").next().unwrap_or(&why);
         let message = format!("cannot read the log while the member is writing it: {cause}");
         report.unchecked(Topic::Directory, message, remedy);
     };
-    let (mut member, census) = read.inspect_err(unread).ok()?;
+    let (mut member, old) = read.inspect_err(unread).ok()?;
     report.skipped(Topic::Directory, "the database of a running member cannot be read", remedy);
-    let Some(census) = census else { return Some(member) };
+    let Some(old) = old else { return Some(member) };
     let is_alone = member.members.len() <= 1 || config.force_new_cluster;
-    let dir = dir.root().to_owned();
-    match config.enable_v2 {
-        true if is_alone => report_imported_v2(census, report),
-        _ if census.is_empty() => {}
-        true => report_refusal(&StartError::KeysOfSeveral { dir, census }, report),
-        false if config.drops_v2_data => {
+    match V2Fate::of(dir, &old, is_alone, &store_options(config)) {
+        Ok(V2Fate::Empty) => {}
+        Ok(V2Fate::Imported) => report_imported_v2(old.census(), report),
+        Ok(V2Fate::Dropped) => {
             member.drops_v2_keys = true;
-            report_dropped_v2(census, report);
+            report_dropped_v2(old.census(), report);
         }
-        false => report_refusal(&StartError::KeysNotServed { dir, census }, report),
+        Err(error) => report_refusal(&error, report),
     }
     Some(member)
 }
@@ -222,6 +223,18 @@ fn check_stopped(dir: &DataDir, config: &Config, report: &mut Report) -> Option<
         },
         member => Member { drops_v2_keys: member.is_some_and(|it| it.drops_v2_keys), ..logged },
     })
+}
+
+/// The settings that decide whether a directory opens.
+fn store_options(config: &Config) -> StoreOptions {
+    StoreOptions {
+        quota_bytes: None,
+        learners_max: usize::try_from(config.max_learners).unwrap_or(usize::MAX),
+        server_version: base::etcd::LINE,
+        serves_v2: config.enable_v2,
+        drops_v2: config.drops_v2_data,
+        ..StoreOptions::default()
+    }
 }
 
 fn report_refusal(error: &StartError, report: &mut Report) {

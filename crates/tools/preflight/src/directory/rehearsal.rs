@@ -7,12 +7,11 @@ use config::Config;
 use proto::etcdserverpb::AlarmType;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
-use storage::{bolt, wal};
 use store::{StoreOptions, Version};
 use utl::Overlay;
 use worker::bootstrap::{self, FileOptions, Identity, Role, StartError};
 
-use super::{Member, REPAIR, log, report_dropped_v2, report_imported_v2};
+use super::{Member, REPAIR, log, report_dropped_v2, report_imported_v2, store_options};
 use crate::report::{Report, Topic};
 
 /// The time given to the store. Its value does not matter, because no lease expires here.
@@ -25,21 +24,10 @@ pub(super) fn run(
     report: &mut Report,
 ) -> Result<Member, StartError> {
     let disk: Arc<dyn Disk> = Arc::new(Overlay::without_locks());
-    let files = FileOptions {
-        wal: wal::Options { segment_bytes: wal::SEGMENT_BYTES, sync: true },
-        database: bolt::Options::default(),
-    };
-    let options = |identity: Identity| StoreOptions {
-        member: identity.member,
-        quota_bytes: None,
-        learners_max: usize::try_from(config.max_learners).unwrap_or(usize::MAX),
-        server_version: base::etcd::LINE,
-        serves_v2: config.enable_v2,
-        drops_v2: config.drops_v2_data,
-        ..StoreOptions::default()
-    };
+    let options =
+        |identity: Identity| StoreOptions { member: identity.member, ..store_options(config) };
     let role = if config.force_new_cluster { Role::Leaver } else { Role::Member };
-    let mut opened = bootstrap::open(&disk, dir, &files, options, START, role)?;
+    let mut opened = bootstrap::open(&disk, dir, &FileOptions::default(), options, START, role)?;
     if config.force_new_cluster {
         opened.leave_others()?;
     }

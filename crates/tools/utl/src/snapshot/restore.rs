@@ -322,7 +322,7 @@ impl Cluster {
     pub(crate) fn write_log(&self, directory: &Directory) -> Outcome {
         let disk: Arc<dyn Disk> = Arc::new(Real);
         let identity = Identity { member: self.own, cluster: self.id };
-        let options = wal::Options { segment_bytes: wal::SEGMENT_BYTES, sync: true };
+        let options = wal::Options::default();
         restored::write_log(&disk, &directory.wal(), identity, &self.members, options)
             .map_err(fail)?;
         restored::write_snapshot(&Snapshots::new(disk, directory.snap()), &self.members)

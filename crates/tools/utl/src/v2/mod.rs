@@ -57,10 +57,6 @@ fn open(call: &Call, disk: &Arc<dyn Disk>, role: Role, serves_v2: bool) -> Outco
     let dir = data_dir(call.values.text("data-dir"), call.values.text("wal-dir"));
     check_exists(dir.root())?;
     check_exists(dir.wal())?;
-    let options = FileOptions {
-        wal: wal::Options { segment_bytes: wal::SEGMENT_BYTES, sync: true },
-        database: bolt::Options::default(),
-    };
     let store = |identity: Identity| StoreOptions {
         member: identity.member,
         quota_bytes: None,
@@ -68,7 +64,7 @@ fn open(call: &Call, disk: &Arc<dyn Disk>, role: Role, serves_v2: bool) -> Outco
         serves_v2,
         ..StoreOptions::default()
     };
-    let open = || bootstrap::open(disk, &dir, &options, store, START, role);
+    let open = || bootstrap::open(disk, &dir, &FileOptions::default(), store, START, role);
     retry_while_locked(call, is_locked, open).map_err(fail)
 }
 
