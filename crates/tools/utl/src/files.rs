@@ -14,7 +14,7 @@ use logging::Level;
 use storage::bolt::{self, Database, Previous, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
-use store::{Member, schema};
+use store::schema;
 
 use crate::{fail, spinner};
 
@@ -157,16 +157,6 @@ pub(super) fn copy_access(from: &Path, to: &Path) -> std::io::Result<()> {
 pub(super) fn meta_number(view: &View, name: &[u8]) -> Outcome<u64> {
     let row = view.get(schema::META, name).map_err(damage)?;
     Ok(row.and_then(|row| schema::read_number(&row)).unwrap_or(0))
-}
-
-/// Reads the members in a database. `file` is the path that errors name.
-pub(super) fn members(view: &View, file: &Path) -> impl Iterator<Item = Outcome<Member>> {
-    view.scan(schema::MEMBERS, &[]).map(move |row| {
-        let (id, row) = row.map_err(damage)?;
-        Member::from_json(&row).map_err(|error| {
-            fail(format!("{}: bucket members, row {}: {error}", file.display(), id.escape_ascii()))
-        })
-    })
 }
 
 /// Converts a database error to a failure. No remedy is suggested, because the right one depends

@@ -31,6 +31,7 @@ mod hashkv;
 mod inspect;
 pub mod legacy;
 mod migrate;
+mod reader;
 mod rescue;
 mod snapshot;
 mod v2;

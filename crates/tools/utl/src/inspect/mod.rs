@@ -24,7 +24,7 @@ use storage::side_file::SideFile;
 use storage::wal::{self, ReadLocks};
 
 use crate::files::{check_exists, check_unpacked, data_dir, parent, path, retry_while_locked};
-use crate::{fail, print_report, wants_json};
+use crate::{fail, print_report, reader, wants_json};
 use report::Report;
 
 pub(super) static INSPECT: Command = Command {
@@ -75,10 +75,8 @@ pub(super) fn inspect(call: &Call, at: &Path) -> Outcome<Report> {
         PathKind::DataDir(dir) => {
             // A directory that cannot be listed counts as damage; the other parts are still
             // inspected.
-            for read in [report.log(dir.wal(), None), report.snapshots(&dir.snap())] {
-                if let Err(failure) = read {
-                    report.damage.push(failure.reason().to_owned());
-                }
+            for read in [report.log(dir.wal(), None), report.snapshots(&dir.snap(), None)] {
+                reader::note(&mut report.damage, read);
             }
             let file = dir.database();
             if file.exists() {
@@ -90,7 +88,7 @@ pub(super) fn inspect(call: &Call, at: &Path) -> Outcome<Report> {
         }
         PathKind::Log(dir) => report.log(&dir, None)?,
         PathKind::Segment(file) => report.log(parent(&file), Some(&file))?,
-        PathKind::Snapshot(file) => report.snapshot(&file)?,
+        PathKind::Snapshot(file) => report.snapshots(parent(&file), Some(&file))?,
         PathKind::Database(file) => database::add(&mut report, call, &file),
     }
     Ok(report)

@@ -1,17 +1,12 @@
 //! The findings of `inspect`. The text and the JSON output are both made from [`Report`].
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
+use base::LogIndex;
 use cli::failure::Outcome;
-use proto::etcdserverpb::Metadata;
-use proto::raftpb;
 use serde::Serialize;
-use storage::disk::Real;
-use storage::snap::Snapshots;
-use storage::wal;
 
-use crate::{fail, spinner};
+use crate::{fail, reader};
 
 /// Everything that was found in the inspected file or directory.
 #[derive(Debug, Default, Serialize)]
@@ -28,7 +23,7 @@ pub(crate) struct Report {
 }
 
 /// A write-ahead log.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Log {
     pub(super) path: PathBuf,
@@ -127,91 +122,57 @@ fn hex(ids: &[u64]) -> Vec<String> {
 impl Report {
     /// Adds the log in `dir` to the report. With `only`, just that segment is reported.
     pub(super) fn log(&mut self, dir: &Path, only: Option<&Path>) -> Outcome {
-        let mut survey = spinner("Reading the log", || wal::survey(&Real, dir)).map_err(fail)?;
+        // The report needs no entry in memory.
+        let (log, identity) = reader::log(dir, only, LogIndex(u64::MAX), &mut self.damage)?;
+        let survey = log.survey;
         if survey.segments.is_empty() {
-            self.damage.push(format!("{}: there is no log", dir.display()));
-            return Ok(());
-        }
-        if let Some(only) = only {
-            survey.segments.retain(|segment| segment.path.file_name() == only.file_name());
-            survey.gaps.clear();
-            if survey.segments.is_empty() {
+            if let Some(only) = only {
                 return Err(fail(format!(
                     "{}: invalid name for a log segment; expected SEQ-INDEX.wal",
                     only.display()
                 )));
             }
+            self.damage.push(format!("{}: there is no log", dir.display()));
+            return Ok(());
         }
-        self.damage.extend(survey.damage().map(wal::Error::finding));
-        let mut log = Log {
+        let segments = survey.segments.iter().map(|segment| Segment {
+            file: name_of(&segment.path),
+            bytes: segment.bytes,
+            records: segment.records,
+            entries: segment.entries.map(|(first, last)| (first.0, last.0)),
+            torn: segment.torn.map(|(at, why)| format!("torn at byte {at}: {why}")),
+        });
+        self.log = Some(Log {
             path: dir.to_owned(),
+            member: identity.map(|it| it.member.to_string()),
+            cluster: identity.map(|it| it.cluster.to_string()),
             term: survey.hard_state.term(),
             vote: format!("{:x}", survey.hard_state.vote()),
             commit: survey.hard_state.commit(),
             last_entry: survey.last_entry().map(|index| index.0),
-            ..Log::default()
-        };
-        match survey.metadata.as_ref().map(|metadata| proto::decode::<Metadata>(&metadata[..])) {
-            Some(Ok(metadata)) => {
-                log.member = Some(format!("{:x}", metadata.node_id()));
-                log.cluster = Some(format!("{:x}", metadata.cluster_id()));
-            }
-            Some(Err(error)) => {
-                self.damage.push(format!("{}: invalid log metadata: {error}", dir.display()));
-            }
-            None => {}
+            recorded: survey.snapshots.iter().map(|it| (it.index(), it.term())).collect(),
+            segments: segments.collect(),
+        });
+        Ok(())
+    }
+
+    /// Adds the `.snap` files in `dir` to the report. With `only`, just that file is reported.
+    pub(super) fn snapshots(&mut self, dir: &Path, only: Option<&Path>) -> Outcome {
+        for (path, snapshot) in reader::snapshots(dir, only, &mut self.damage)? {
+            let metadata = snapshot.metadata.clone().unwrap_or_default();
+            let conf_state = metadata.conf_state.clone().unwrap_or_default();
+            self.snapshots.push(Snapshot {
+                file: name_of(&path),
+                index: metadata.index(),
+                term: metadata.term(),
+                voters: hex(&conf_state.voters),
+                learners: hex(&conf_state.learners),
+                document_bytes: snapshot.data().len(),
+            });
         }
-        log.recorded = survey.snapshots.iter().map(|found| (found.index(), found.term())).collect();
-        log.segments = survey
-            .segments
-            .iter()
-            .map(|segment| Segment {
-                file: name_of(&segment.path),
-                bytes: segment.bytes,
-                records: segment.records,
-                entries: segment.entries.map(|(first, last)| (first.0, last.0)),
-                torn: segment.torn.map(|(at, why)| format!("torn at byte {at}: {why}")),
-            })
-            .collect();
-        self.log = Some(log);
-        Ok(())
-    }
-
-    /// Adds all `.snap` files in `dir` to the report.
-    pub(super) fn snapshots(&mut self, dir: &Path) -> Outcome {
-        if dir.is_dir() {
-            let files = Snapshots::new(Arc::new(Real), dir).read_all().map_err(fail)?;
-            files.into_iter().for_each(|(path, read)| self.add_snapshot(&path, read));
-        }
-        Ok(())
-    }
-
-    /// Adds one `.snap` file to the report.
-    pub(super) fn snapshot(&mut self, file: &Path) -> Outcome {
-        let files = Snapshots::new(Arc::new(Real), super::parent(file)).read_all().map_err(fail)?;
-        let Some((_, read)) = files.into_iter().find(|(at, _)| at.file_name() == file.file_name())
-        else {
-            return Err(fail(format!("{}: not a snapshot file", file.display())));
-        };
-        self.add_snapshot(file, read);
-        Ok(())
-    }
-
-    fn add_snapshot(&mut self, path: &Path, read: Result<raftpb::Snapshot, String>) {
-        match read {
-            Ok(snapshot) => {
-                let metadata = snapshot.metadata.clone().unwrap_or_default();
-                let conf_state = metadata.conf_state.clone().unwrap_or_default();
-                self.snapshots.push(Snapshot {
-                    file: name_of(path),
-                    index: metadata.index(),
-                    term: metadata.term(),
-                    voters: hex(&conf_state.voters),
-                    learners: hex(&conf_state.learners),
-                    document_bytes: snapshot.data().len(),
-                });
-            }
-            Err(reason) => self.damage.push(format!("{}: {reason}", path.display())),
+        match only.filter(|_| self.snapshots.is_empty() && self.damage.is_empty()) {
+            Some(file) => Err(fail(format!("{}: not a snapshot file", file.display()))),
+            None => Ok(()),
         }
     }
 

@@ -239,7 +239,7 @@ fn overlap(one: &Source, other: &Source) -> bool {
 pub(super) fn complete_voters(complete: &[&Source], members: &[Member]) -> (usize, Position) {
     let is_voter = |id| members.iter().any(|member| member.id == id && !member.is_learner);
     let complete =
-        complete.iter().filter_map(|source| Some((source.identity?.0, source.log_end())));
+        complete.iter().filter_map(|source| Some((source.identity?.member, source.log_end())));
     let (ids, ends): (BTreeSet<MemberId>, Vec<Position>) =
         complete.filter(|(id, _)| is_voter(*id)).unzip();
     (ids.len(), ends.into_iter().max().unwrap_or_default())

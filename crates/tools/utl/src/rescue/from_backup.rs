@@ -216,7 +216,8 @@ impl Candidate {
         let members: BTreeSet<_> = restored.iter().flat_map(Source::member_ids).collect();
         let mut agrees = false;
         for source in directories {
-            if let (Some((_, own)), Some(cluster)) = (source.identity, &self.cluster)
+            if let (Some(own), Some(cluster)) =
+                (source.identity.map(|it| it.cluster), &self.cluster)
                 && own.to_string() != *cluster
             {
                 let why = format!("it is of cluster {cluster}, and the directory of cluster {own}");
@@ -241,7 +242,7 @@ impl Candidate {
                 return Err(self.foreign(source, &why));
             }
             let has_same_id = source.identity.is_some() && self.cluster.is_some();
-            let own = source.identity.map(|(member, _)| member);
+            let own = source.identity.map(|it| it.member);
             let ids: BTreeSet<_> = source.member_ids().chain(own).collect();
             let are_known = !ids.is_empty() && !members.is_empty();
             if !has_same_id && are_known && ids.is_disjoint(&members) {

@@ -350,7 +350,7 @@ fn check_outside(flag: &str, path: &Path, dirs: &[DataDir]) -> Outcome {
 fn new_cluster(call: &Call, sources: &[Source]) -> Outcome<Cluster> {
     let values = &call.values;
     let (name, urls) = (values.text("name"), values.text("initial-advertise-peer-urls"));
-    let old = sources.iter().find_map(|source| source.identity).map(|(_, cluster)| cluster);
+    let old = sources.iter().find_map(|source| source.identity).map(|it| it.cluster);
     let token = match values.text("initial-cluster-token") {
         "" => {
             let now = platform::clock::since_epoch();
@@ -361,7 +361,7 @@ fn new_cluster(call: &Call, sources: &[Source]) -> Outcome<Cluster> {
     let initial: Vec<String> = urls.split(',').map(|url| format!("{name}={url}")).collect();
     let cluster = Cluster::read(name, &initial.join(","), &token, urls, true).map_err(fail)?;
     let is_reused = |source: &Source| {
-        let own = source.identity.map(|(member, _)| member);
+        let own = source.identity.map(|it| it.member);
         source.member_ids().chain(own).any(|id| id == cluster.own)
     };
     if Some(cluster.id) == old || sources.iter().any(is_reused) {

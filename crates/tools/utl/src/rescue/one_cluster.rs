@@ -8,7 +8,6 @@ use node::start::{Difference, Founding, History, Stamps};
 use proto::raftpb::Entry;
 use storage::disk::Real;
 use store::identity::FIRST_TERM;
-use worker::bootstrap::Identity;
 use worker::origin::{self, Origin, Record};
 use worker::staging::has_published;
 
@@ -30,13 +29,12 @@ pub(super) fn check(sources: &[Source]) -> Outcome {
 }
 
 fn has_unique_ids(source: &Source) -> bool {
-    let identity = source.identity.map(|(member, cluster)| Identity { member, cluster });
-    identity.is_some_and(|identity| has_published(&Real, &source.dir, identity))
+    source.identity.is_some_and(|identity| has_published(&Real, &source.dir, identity))
 }
 
 /// Rejects a directory without a log, unless its database shows that it is of the same cluster.
 fn check_identified(sources: &[Source]) -> Outcome {
-    let first = sources.iter().find_map(|source| Some((source, source.identity?.1)));
+    let first = sources.iter().find_map(|source| Some((source, source.identity?.cluster)));
     let Some((first, cluster)) = first else {
         return match sources {
             [_] => Ok(()),
@@ -62,7 +60,7 @@ fn check_identified(sources: &[Source]) -> Outcome {
 /// Whether the databases of `source` list a member whose log is among `sources`.
 fn knows_members_of(source: &Source, sources: &[Source]) -> bool {
     let ids: BTreeSet<MemberId> =
-        sources.iter().filter_map(|source| source.identity).map(|id| id.0).collect();
+        sources.iter().filter_map(|source| source.identity).map(|it| it.member).collect();
     // A directory without a database contributes no data, so it is harmless.
     source.bases.is_empty() || source.member_ids().any(|id| ids.contains(&id))
 }
@@ -71,7 +69,7 @@ fn knows_members_of(source: &Source, sources: &[Source]) -> bool {
 fn check_own_log(source: &Source) -> Outcome {
     let states = source.log.survey.snapshots.iter().filter_map(|it| it.conf_state.as_ref());
     let voters = states.flat_map(|state| &state.voters).map(|id| MemberId(*id));
-    let logged: BTreeSet<_> = voters.chain(source.identity.map(|it| it.0)).collect();
+    let logged: BTreeSet<_> = voters.chain(source.identity.map(|it| it.member)).collect();
     let stored: BTreeSet<_> = source.member_ids().collect();
     if logged.is_empty() || stored.is_empty() || !logged.is_disjoint(&stored) || is_joining(source)
     {
@@ -130,7 +128,7 @@ fn history((source, restore): &Side<'_>, (other, theirs): &Side<'_>) -> History 
     let is_related = share_a_request(source, other);
     let is_required = record.is_some_and(|it| theirs.is_some() && !admits(source, it, other));
     History {
-        cluster: source.identity.map(|(_, cluster)| cluster.get()),
+        cluster: source.identity.map(|it| it.cluster.get()),
         origin,
         is_required: is_required && !is_related,
         founding: founding(source).filter(|_| !is_related),
@@ -140,7 +138,7 @@ fn history((source, restore): &Side<'_>, (other, theirs): &Side<'_>) -> History 
 
 /// The stamps of a directory. A blank one has no data, and so no history to compare.
 fn founding(source: &Source) -> Option<Founding> {
-    let (member, _) = source.identity?;
+    let member = source.identity?.member;
     let record = worker::stamps::read(&Real, &source.dir).ok()?;
     let members = source.bases.first().map_or(&[][..], |it| &it.members);
     let is_blank = Term(source.log.survey.hard_state.term()) == FIRST_TERM;
@@ -149,7 +147,7 @@ fn founding(source: &Source) -> Option<Founding> {
 
 /// Whether the member of `one` accepts that of `other` without an origin.
 fn admits(one: &Source, record: &Record, other: &Source) -> bool {
-    other.identity.is_some_and(|(id, _)| {
+    other.identity.map(|it| it.member).is_some_and(|id| {
         let listed = one.bases.iter().flat_map(|base| &base.members).find(|it| it.id == id);
         !record.is_required_of(id, listed)
     })

@@ -182,8 +182,8 @@ impl Report {
     pub(super) fn about(sources: &[Source]) -> Self {
         let directories = sources.iter().map(|source| Found {
             path: source.dir.root().to_owned(),
-            member: source.identity.map(|(member, _)| member.to_string()),
-            cluster: source.identity.map(|(_, cluster)| cluster.to_string()),
+            member: source.identity.map(|it| it.member.to_string()),
+            cluster: source.identity.map(|it| it.cluster.to_string()),
             entries: choose::extent(&source.log).map(|(first, last)| (first.0, last.0)),
             term: source.log.last.map(|(_, term)| term.0),
             committed: source.committed().0,

@@ -5,25 +5,25 @@
 //! recorded.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use backup::record::{self, Record};
 use base::go;
-use base::{ClusterId, LogIndex, MemberId, Term};
+use base::{LogIndex, MemberId, Term};
 use cli::command::Call;
-use cli::failure::{Failure, Outcome};
-use proto::etcdserverpb::{AlarmMember, Metadata};
+use cli::failure::Outcome;
+use proto::etcdserverpb::AlarmMember;
 use storage::bolt::{self, Previous, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk as _, Real};
 use storage::side_file::BACKUP;
-use storage::snap::Snapshots;
 use storage::wal::{self, ReadLocks, Salvaged};
-use store::{Damage, Member, OpenError, Store, Version, history, schema};
+use store::{Member, Version, schema};
+use worker::bootstrap::Identity;
 
-use crate::files::{damage, members, meta_number, open_previous, open_to_read};
-use crate::snapshot::{VERSION_MAX, status, storage_version};
-use crate::{fail, spinner};
+use crate::fail;
+use crate::files::{damage, open_previous, open_to_read};
+use crate::reader::{self, Rows};
+use crate::snapshot::{VERSION_MAX, storage_version, too_new};
 
 /// A position in the log. Positions are ordered as raft orders logs: by term, then by index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +62,7 @@ pub(super) struct Base {
 pub(super) struct Source {
     pub(super) dir: DataDir,
     /// The member ID and the cluster ID, if the log's metadata is readable.
-    pub(super) identity: Option<(MemberId, ClusterId)>,
+    pub(super) identity: Option<Identity>,
     pub(super) log: Salvaged,
     /// The intact databases: the member's own, and any that it received from a leader but did not
     /// install.
@@ -106,7 +106,8 @@ impl Source {
             Err(_) => {}
         }
         this.read_databases(call)?;
-        this.read_snapshots();
+        let snapshots = this.read_snapshots();
+        reader::note(&mut this.damage, snapshots);
         match record::read(&Real, &this.dir.member()) {
             Ok(record) => this.record = record,
             Err(error) => {
@@ -181,32 +182,19 @@ impl Source {
         Ok(())
     }
 
-    fn read_snapshots(&mut self) {
-        let dir = self.dir.snap();
-        if !dir.is_dir() {
-            return;
+    fn read_snapshots(&mut self) -> Outcome {
+        for (_, snapshot) in reader::snapshots(&self.dir.snap(), None, &mut self.damage)? {
+            let found = snapshot.metadata.unwrap_or_default();
+            let at = Position { term: Term(found.term()), index: LogIndex(found.index()) };
+            self.snapshot = self.snapshot.max(at);
         }
-        let files = match Snapshots::new(Arc::new(Real), &dir).read_all() {
-            Ok(files) => files,
-            Err(error) => return self.damage.push(error.to_string()),
-        };
-        for (path, read) in files {
-            match read.map(|found| found.metadata.unwrap_or_default()) {
-                Ok(found) => {
-                    let at = Position { term: Term(found.term()), index: LogIndex(found.index()) };
-                    self.snapshot = self.snapshot.max(at);
-                }
-                Err(why) => self.damage.push(format!("{}: {why}", path.display())),
-            }
-        }
+        Ok(())
     }
 
     /// Reads the log, and holds its entries from index `from` onward in memory.
     pub(super) fn read_log(&mut self, from: LogIndex) {
-        match spinner("Reading the log", || wal::salvage(&Real, self.dir.wal(), from)) {
-            Ok(log) => self.log = log,
-            Err(error) => self.damage.push(error.finding()),
-        }
+        let read = reader::log(self.dir.wal(), None, from, &mut self.damage);
+        reader::note(&mut self.damage, read.map(|read| (self.log, self.identity) = read));
         let survey = &self.log.survey;
         let wal = self.dir.wal().display();
         if survey.segments.is_empty() {
@@ -214,21 +202,11 @@ impl Source {
                 "{wal}: there is no log; if it is elsewhere, pass --source-wal-dirs"
             ));
         }
-        self.damage.extend(survey.damage().map(wal::Error::finding));
         for segment in &survey.segments {
             if let Some((at, why)) = segment.torn {
                 let path = segment.path.display();
                 self.damage.push(format!("{path}: torn at byte {at}: {why}"));
             }
-        }
-        match survey.metadata.as_ref().map(|bytes| proto::decode::<Metadata>(&bytes[..])) {
-            Some(Ok(found)) => {
-                self.identity = Some((MemberId(found.node_id()), ClusterId(found.cluster_id())));
-            }
-            Some(Err(error)) => {
-                self.damage.push(format!("{wal}: invalid log metadata: {error}"));
-            }
-            None => {}
         }
         let (end, known) = (self.log_end().index, self.committed());
         if !survey.segments.is_empty() && end < known {
@@ -299,17 +277,13 @@ fn refuse_newer(view: &View, path: &Path) -> Outcome {
             // never as a cluster version.
             && (found.is_above(VERSION_MAX) || what == "cluster" && found.is_native())
         {
-            let (path, (major, minor)) = (path.display(), VERSION_MAX);
-            return Err(fail(format!(
-                "{path}: {what} version {found} is not supported; this release supports up to \
-                 {major}.{minor}"
-            )));
+            return Err(too_new(path, what, &found));
         }
     }
     Ok(())
 }
 
-/// Reads and validates every row of a database whose pages are intact.
+/// Reads a database whose pages are intact, and fails with its first damage.
 fn read_base(view: View, path: &Path) -> Outcome<Base> {
     let shown = path.display();
     let buckets = view.buckets().map_err(damage)?;
@@ -319,43 +293,13 @@ fn read_base(view: View, path: &Path) -> Outcome<Base> {
             return Err(fail(format!("{shown}: not an etcd database: bucket {needed} is missing")));
         }
     }
-    status(&view, path)?;
-    let keys = spinner("Indexing the keys", || history(view.clone()));
-    let keys = keys.map_err(|error| damage_in(path, error))?;
-    let index = Store::consistent_index(&view).map_err(|error| match error {
-        OpenError::Damaged(Damage::Database(error)) => {
-            fail(format!("{shown}: database: {}", error.finding()))
-        }
-        other => fail(format!("{shown}: {other}")),
-    })?;
-    let term = meta_number(&view, schema::TERM)?;
-    let members = members(&view, path).collect::<Outcome<_>>()?;
-    let mut removed = Vec::new();
-    for row in view.scan(schema::MEMBERS_REMOVED, &[]) {
-        removed.extend(schema::read_member(&row.map_err(damage)?.0));
+    let mut found = Vec::new();
+    let rows = Rows::read(&view, path, &mut found);
+    if let Some(first) = found.first() {
+        return Err(fail(first));
     }
-    let mut alarms = Vec::new();
-    for row in view.scan(schema::ALARM, &[]) {
-        alarms.extend(proto::decode::<AlarmMember>(row.map_err(damage)?.0));
-    }
-    Ok(Base {
-        alarms,
-        commit: Commit::Last,
-        path: path.to_owned(),
-        at: Position { term: Term(term), index },
-        revision: keys.revision().0,
-        members,
-        removed,
-        view,
-    })
-}
-
-/// Reports damage in the database at `path`, and names that path only once.
-fn damage_in(path: &Path, found: Damage) -> Failure {
-    use bolt::Error::{Corrupt, Io};
-    let Damage::Database(error) = found else {
-        return fail(format!("{}: {found}", path.display()));
-    };
-    let is_named = matches!(&error, Corrupt { file, .. } | Io { file, .. } if file == path);
-    if is_named { damage(error) } else { fail(format!("{}: {}", path.display(), error.finding())) }
+    let (at, revision) = (Position { term: rows.term, index: rows.index }, rows.revision());
+    let Rows { members, removed, alarms, .. } = rows;
+    let (path, commit) = (path.to_owned(), Commit::Last);
+    Ok(Base { path, view, commit, at, revision, members, removed, alarms })
 }

@@ -23,7 +23,7 @@ pub(super) use directory::check_free;
 pub use file::SnapshotFile;
 pub(super) use restore::VERSION_MAX;
 pub(crate) use status::describe;
-pub(super) use status::{status, storage_version};
+pub(super) use status::{Status, status, storage_version, too_new};
 
 pub(super) static SNAPSHOT: Command = Command {
     name: "snapshot",

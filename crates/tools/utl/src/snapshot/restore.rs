@@ -42,7 +42,7 @@ use super::bump;
 use super::cluster::Cluster;
 use super::directory::{Directory, check_free};
 use super::settings::{CONFIG_FILE, MemberSettings};
-use super::status::{status, storage_version};
+use super::status::{status, storage_version, too_new};
 use crate::files::{check_unpacked, damage, io_failure, lock_to_read, open_copy, path};
 use crate::{bad_args, fail, spinner};
 
@@ -273,11 +273,7 @@ impl Restore<'_> {
         if let Some(found) = Version::parse(&version)
             && found.is_above(VERSION_MAX)
         {
-            let (file, (major, minor)) = (self.file.display(), VERSION_MAX);
-            return Err(fail(format!(
-                "{file}: storage version {version} is not supported; this release supports up to \
-                 {major}.{minor}"
-            )));
+            return Err(too_new(&self.file, "storage", &found));
         }
         logging::tool(Level::Info, "Trimming membership information from the backend...").emit();
         let mut batch = self.cluster.batch(&view, &self.file, bump)?;

@@ -13,7 +13,7 @@ use std::path::Path;
 use base::go;
 use cli::bar::{Bar, Unit};
 use cli::command::{Call, Command};
-use cli::failure::Outcome;
+use cli::failure::{Failure, Outcome};
 use cli::output::{Format, print, unsupported};
 use cli::table::{ascii_table, table};
 use sha2::{Digest as _, Sha256};
@@ -21,7 +21,7 @@ use storage::bolt::View;
 use store::mvcc::Parts;
 use store::{RevKey, Version, schema};
 
-use super::restore::{COPY_BYTES, DIGEST_BYTES, SECTOR_BYTES};
+use super::restore::{COPY_BYTES, DIGEST_BYTES, SECTOR_BYTES, VERSION_MAX};
 use crate::files::{check_exists, check_unpacked, damage, io_failure, open_to_read, path};
 use crate::{fail, result_format};
 
@@ -148,6 +148,15 @@ pub(crate) fn storage_version(view: &View, file: &Path) -> Outcome<String> {
             )))
         }
     }
+}
+
+/// The refusal of `file`, whose storage or cluster version, as `what` says, is `found`.
+pub(crate) fn too_new(file: &Path, what: &str, found: &Version) -> Failure {
+    let (file, (major, minor)) = (file.display(), VERSION_MAX);
+    fail(format!(
+        "{file}: {what} version {found} is not supported; this release supports up to \
+         {major}.{minor}"
+    ))
 }
 
 impl Status {
