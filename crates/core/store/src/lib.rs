@@ -10,7 +10,7 @@
 //!
 //! *Invariants.* The same entries applied to the same state produce the same rows, byte for byte,
 //! on every Quorate and etcd member. The current time is passed in as an argument. The crate uses
-//! no randomness, no threads, and no I/O except reads through a database view.
+//! no randomness, no threads, and no I/O except through a database that it is given.
 
 pub mod alarm;
 pub mod apply;

@@ -12,7 +12,8 @@
 //! 2. `frozen <= applied`, and there is at most one frozen table.
 //! 3. `swept <= compacted <= revision`.
 //!
-//! *Absent.* Writing to disk. The owner of the database commits the batch.
+//! *Absent.* Writing to disk while a member runs: the owner of the database commits the batch.
+//! Code that applies a log offline lends its database to [`Store::commit_to`].
 //!
 //! *Contract.* `applySnapshot` of `server/etcdserver/server.go` of etcd v3.7.
 
@@ -41,6 +42,10 @@ use crate::shared::{NO_QUOTA, Shared};
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering, RwLock};
 use crate::version::Version;
 use crate::watch::Hub;
+
+/// [`Store::commit_if_full`] commits at this number of changes, or of bytes.
+const OFFLINE_CHANGES_MAX: usize = 20_000;
+const OFFLINE_BYTES_MAX: usize = 8 << 20;
 
 /// The default of [`StoreOptions::hashed_bytes_max`]: every database within etcd's default quota.
 pub const HASHED_BYTES_MAX: u64 = 2 << 30;
@@ -420,6 +425,21 @@ impl Store {
         // Drop the frozen table and switch the database in one view. A reader between two such
         // steps would find the committed rows in neither.
         self.replace_tables(Tables { active, frozen: None, database: view, exempt_bytes });
+    }
+
+    /// Commits the pending changes to `database`, in the caller's thread.
+    pub fn commit_to(&mut self, database: &mut bolt::Database) -> Result<(), bolt::Error> {
+        if let Some(frozen) = self.freeze() {
+            self.committed(database.commit(frozen.batch())?);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::commit_to`], once the changes fill a batch. This bounds the memory of a replay.
+    pub fn commit_if_full(&mut self, database: &mut bolt::Database) -> Result<(), bolt::Error> {
+        let is_full = self.changes_pending() >= OFFLINE_CHANGES_MAX
+            || self.bytes_pending() >= OFFLINE_BYTES_MAX;
+        if is_full { self.commit_to(database) } else { Ok(()) }
     }
 
     fn replace_tables(&mut self, tables: Tables) {

@@ -593,10 +593,8 @@ pub fn open(
     }
     dir.remove_leftovers(&**disk).map_err(directory(dir.snap(), "remove leftovers"))?;
     // Create the buckets now, because etcd's tools consider a database without them broken.
-    if database.view().buckets()?.is_empty()
-        && let Some(frozen) = store.freeze()
-    {
-        store.committed(database.commit(frozen.batch())?);
+    if database.view().buckets()?.is_empty() {
+        store.commit_to(&mut database)?;
     }
     // A configuration without voters is valid: the member has joined and waits for the leader.
     let (row, damage) = match damage {

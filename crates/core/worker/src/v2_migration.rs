@@ -150,10 +150,7 @@ impl Opened {
 
     /// Commits the store's pending changes to the database.
     pub fn commit(&mut self) -> Result<(), StartError> {
-        if let Some(frozen) = self.store.freeze() {
-            self.store.committed(self.database.commit(frozen.batch())?);
-        }
-        Ok(())
+        Ok(self.store.commit_to(&mut self.database)?)
     }
 
     /// Migrates the v2 keys of an older etcd, and returns their count. Call this before the member

@@ -81,9 +81,8 @@ fn run(call: &Call) -> Outcome {
     let root = PathBuf::from(call.values.text("backup-dir"));
     let directory = Directory::begin(&root, &to_wal).map_err(reported)?;
     log.write(&directory)?;
-    let copy = directory.snap().join("db");
     let commit = log.contents.hard_state.commit();
-    copy_database(&database, &copy, with_v3, commit).map_err(failed)?;
+    copy_database(&database, &directory.database(), with_v3, commit).map_err(failed)?;
     directory.publish().map_err(reported)
 }
 

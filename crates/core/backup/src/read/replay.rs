@@ -16,10 +16,6 @@ use crate::name::{Base, Hash, Tracker};
 use crate::segment::Record;
 use crate::timeline::Listed;
 
-/// A batch is committed when it reaches this number of changes or of bytes.
-const CHANGES_MAX: usize = 20_000;
-const BYTES_MAX: usize = 8 << 20;
-
 /// A database to which entries are being applied.
 pub(super) struct Replay {
     pub(super) database: Database,
@@ -118,11 +114,7 @@ impl Replay {
     fn settle(&mut self) -> Result<(), RestoreError> {
         loop {
             let is_compacting = self.store.compact_slice().map_err(RestoreError::local)?;
-            if self.store.changes_pending() >= CHANGES_MAX
-                || self.store.bytes_pending() >= BYTES_MAX
-            {
-                self.commit()?;
-            }
+            self.store.commit_if_full(&mut self.database).map_err(RestoreError::local)?;
             if !is_compacting {
                 break;
             }
@@ -147,10 +139,6 @@ impl Replay {
 
     /// Writes the applied changes to the database.
     pub(super) fn commit(&mut self) -> Result<(), RestoreError> {
-        if let Some(frozen) = self.store.freeze() {
-            let view = self.database.commit(frozen.batch()).map_err(RestoreError::local)?;
-            self.store.committed(view);
-        }
-        Ok(())
+        self.store.commit_to(&mut self.database).map_err(RestoreError::local)
     }
 }

@@ -169,9 +169,7 @@ impl Storage {
         self.store.apply(entry, Moment::default()).map_err(fail)?.result.map_err(fail)?;
         let is_due = self.committed.elapsed() >= self.interval;
         if is_due || self.store.changes_pending() >= self.limit {
-            if let Some(frozen) = self.store.freeze() {
-                self.store.committed(self.database.commit(frozen.batch()).map_err(fail)?);
-            }
+            self.store.commit_to(&mut self.database).map_err(fail)?;
             self.committed = Instant::now();
         }
         Ok(())

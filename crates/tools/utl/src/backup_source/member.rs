@@ -53,7 +53,7 @@ impl NewMember {
 
     /// The file in which the database must be built.
     pub fn file(&self) -> PathBuf {
-        self.directory.snap().join("db")
+        self.directory.database()
     }
 
     /// Replaces the members in `database`, raises its revision to `bumped`, and publishes the
@@ -76,9 +76,7 @@ impl NewMember {
         drop(database);
         spinner("Writing the database", || File::open(&file)?.sync_all())
             .map_err(io_failure("cannot sync", &file))?;
-        cluster.write_log(&self.directory)?;
-        self.directory.write_parent(Some(parent))?;
-        self.directory.publish()
+        self.directory.finish(&cluster, Some(parent))
     }
 }
 

@@ -16,10 +16,6 @@ use crate::fail;
 use crate::files::damage;
 use crate::snapshot::VERSION_MAX;
 
-/// A batch is committed when it reaches this number of changes, or `BYTES_MAX` bytes.
-const CHANGES_MAX: usize = 10_000;
-const BYTES_MAX: usize = 16 << 20;
-
 /// The state after all entries are applied.
 #[derive(Debug)]
 pub(super) struct End {
@@ -55,23 +51,15 @@ pub(super) fn apply(
         if entry.index() <= certain.get() {
             certain_revision = shared.revision();
         }
-        if store.changes_pending() >= CHANGES_MAX || store.bytes_pending() >= BYTES_MAX {
-            commit(&mut store, database.as_deref_mut())?;
+        if let Some(database) = &mut database {
+            store.commit_if_full(database).map_err(damage)?;
         }
     }
-    commit(&mut store, database)?;
+    database.map_or(Ok(()), |database| store.commit_to(database)).map_err(damage)?;
     Ok(End {
         revision: shared.revision().0,
         certain: certain_revision.0,
         members: shared.members(),
         alarms: shared.alarms(),
     })
-}
-
-fn commit(store: &mut Store, database: Option<&mut Database>) -> Outcome {
-    let Some(database) = database else { return Ok(()) };
-    if let Some(frozen) = store.freeze() {
-        store.committed(database.commit(frozen.batch()).map_err(damage)?);
-    }
-    Ok(())
 }

@@ -426,7 +426,7 @@ impl Work<'_> {
     /// Writes the new directory. Returns its state, and its revision after the bump.
     fn make(&self, output: &DataDir) -> Outcome<(End, i64)> {
         let directory = Directory::begin(output.root(), output.wal())?;
-        let file = directory.snap().join("db");
+        let file = directory.database();
         let (mut database, end) = self.build(&file)?;
         let mut batch = self.cluster.batch(&database.view(), &file, 0)?;
         let revision = bump::add(Revision(end.revision), self.bump)?;
@@ -439,9 +439,7 @@ impl Work<'_> {
         batch.put(schema::META, schema::name(schema::CONF_STATE), Bytes::from(row));
         database.commit(batch).map_err(damage)?;
         drop(database);
-        self.cluster.write_log(&directory)?;
-        directory.write_parent(self.parent.clone())?;
-        directory.publish()?;
+        directory.finish(self.cluster, self.parent.clone())?;
         Ok((end, revision.0))
     }
 }

@@ -13,11 +13,15 @@
 //! holds the lock that every run takes on `DIR`.
 //!
 //! An empty `WAL-DIR` may be a mount point, so the log is created directly in it.
+//!
+//! *Absent.* Resuming. `--restore-from` must resume with the database that its founders have agreed
+//! on, so [`worker::staging`] builds in `member/` itself, and publishes by creating the log.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::path::{self, Path, PathBuf};
+use std::sync::Arc;
 
 use backup::Parent;
 use backup::record::{self, Record};
@@ -25,10 +29,14 @@ use base::go;
 use cli::failure::Outcome;
 use cli::output::warn_unless_private;
 use storage::datadir::{self, DataDir};
-use storage::disk::{Disk as _, LOST_AND_FOUND, Real, with_suffix};
+use storage::disk::{Disk, LOST_AND_FOUND, Real, with_suffix};
 use storage::side_file::REMOVED;
+use storage::snap::Snapshots;
 use storage::wal;
+use worker::bootstrap::Identity;
+use worker::restored::{write_log, write_snapshot};
 
+use super::Cluster;
 use crate::fail;
 use crate::files::{io_failure, parent};
 
@@ -209,6 +217,11 @@ impl Directory {
         self.member().join("snap")
     }
 
+    /// The file in which the database must be built.
+    pub fn database(&self) -> PathBuf {
+        self.snap().join("db")
+    }
+
     /// The directory in which the log is created.
     pub fn wal(&self) -> PathBuf {
         match &self.log {
@@ -218,11 +231,20 @@ impl Directory {
         }
     }
 
-    /// Makes the new cluster's backup timeline a child of `parent`, if there is one.
-    pub(crate) fn write_parent(&self, parent: Option<Parent>) -> Outcome {
-        let (member, Some(_)) = (self.member(), &parent) else { return Ok(()) };
-        record::write(&Real, &member, &Record { parent, ..Record::default() })
-            .map_err(io_failure("cannot write to", &member))
+    /// Completes a restored directory, whose database is durable, and publishes it. Adds the first
+    /// log and snapshot file of `cluster`, and the `parent` of its backup timeline.
+    pub(crate) fn finish(self, cluster: &Cluster, parent: Option<Parent>) -> Outcome {
+        let disk: Arc<dyn Disk> = Arc::new(Real);
+        let (identity, members) =
+            (Identity { member: cluster.own, cluster: cluster.id }, &cluster.members);
+        write_log(&disk, &self.wal(), identity, members, wal::Options::default()).map_err(fail)?;
+        write_snapshot(&Snapshots::new(disk, self.snap()), members).map_err(fail)?;
+        if parent.is_some() {
+            let (member, record) = (self.member(), Record { parent, ..Record::default() });
+            record::write(&Real, &member, &record)
+                .map_err(io_failure("cannot write to", &member))?;
+        }
+        self.publish()
     }
 
     /// Renames the temporary directories to their final names. The caller must have synced the

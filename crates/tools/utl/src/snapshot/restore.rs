@@ -18,7 +18,6 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use backup::{Parent, record};
 use base::{Revision, go};
@@ -31,11 +30,8 @@ use logging::Level;
 use sha2::{Digest as _, Sha256};
 use storage::bolt::{self, Batch, Database, View};
 use storage::datadir::DataDir;
-use storage::disk::{Disk, Real};
-use storage::snap::Snapshots;
-use storage::wal;
+use storage::disk::Real;
 use store::{RevKey, Version, schema};
-use worker::bootstrap::Identity;
 use worker::restored;
 
 use super::bump;
@@ -178,13 +174,11 @@ impl Restore<'_> {
         self.log("restoring snapshot");
         let mut source = self.open_source()?;
         let directory = Directory::begin(self.dir.root(), self.dir.wal())?;
-        let database = directory.snap().join("db");
+        let database = directory.database();
         self.copy(&mut source, &database)?;
         drop(source);
         let parent = self.change_database(&database, bump)?;
-        self.cluster.write_log(&directory)?;
-        directory.write_parent(parent)?;
-        directory.publish()?;
+        directory.finish(&self.cluster, parent)?;
         self.log("restored snapshot");
         Ok(())
     }
@@ -312,17 +306,6 @@ impl Cluster {
                 .emit();
         }
         Ok(batch)
-    }
-
-    /// Writes the new member's log, and the snapshot file from which the log starts.
-    pub(crate) fn write_log(&self, directory: &Directory) -> Outcome {
-        let disk: Arc<dyn Disk> = Arc::new(Real);
-        let identity = Identity { member: self.own, cluster: self.id };
-        let options = wal::Options::default();
-        restored::write_log(&disk, &directory.wal(), identity, &self.members, options)
-            .map_err(fail)?;
-        restored::write_snapshot(&Snapshots::new(disk, directory.snap()), &self.members)
-            .map_err(fail)
     }
 }
 
