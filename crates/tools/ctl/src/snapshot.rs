@@ -21,13 +21,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use base::go;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use cli::output::{print_line, report};
 use proto::etcdserverpb as pb;
-use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tonic::Status;
@@ -305,7 +305,7 @@ async fn download(
         .await
         .map_err(|error| Broken::Stream { error, begun: false })?;
     let mut download = Download { bytes: 0, version: String::new(), freshness };
-    let mut digest = Digest::default();
+    let mut digest = Digest::new();
     let mut remaining = 0;
     loop {
         let piece = client.next(&mut stream).await;
@@ -337,15 +337,18 @@ async fn download(
 }
 
 /// Verifies a snapshot against its trailing digest while the data arrives.
-#[derive(Default)]
 struct Digest {
-    hash: Sha256,
+    hash: Context,
     /// The last `DIGEST_BYTES` bytes received. They are not hashed yet, because they may be the
     /// digest.
     tail: Vec<u8>,
 }
 
 impl Digest {
+    fn new() -> Self {
+        Self { hash: Context::new(&SHA256), tail: Vec::new() }
+    }
+
     fn add(&mut self, bytes: &[u8]) {
         if bytes.len() >= DIGEST_BYTES {
             let (body, end) = bytes.split_at(bytes.len() - DIGEST_BYTES);
@@ -363,17 +366,19 @@ impl Digest {
 
     fn check(self) -> Result<(), String> {
         let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let found = self.hash.finalize();
-        if *found == *self.tail {
+        let found = self.hash.finish();
+        if found.as_ref() == self.tail {
             return Ok(());
         }
-        let (expected, found) = (hex(&self.tail), hex(&found));
+        let (expected, found) = (hex(&self.tail), hex(found.as_ref()));
         Err(format!("the snapshot is damaged: expected sha256 {expected}, got {found}"))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
+
     use super::*;
 
     #[test]
@@ -383,7 +388,7 @@ mod tests {
         complete.extend_from_slice(&digest);
         for piece in [1, 7, 31, 32, 33, 500, 2000] {
             let read = |bytes: &[u8]| {
-                let mut digest = Digest::default();
+                let mut digest = Digest::new();
                 bytes.chunks(piece).for_each(|chunk| digest.add(chunk));
                 digest.check()
             };

@@ -15,6 +15,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use base::limits::LEASE_TTL_MAX_SECONDS;
 use base::{LeaseId, Revision};
 use bytes::Bytes;
@@ -22,7 +23,6 @@ use cli::bar::{Bar, Unit};
 use prost::Message as _;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
-use sha2::{Digest as _, Sha256};
 use storage::bolt::{self, Batch, Database};
 use storage::disk::Real;
 use store::{RevKey, schema};
@@ -141,14 +141,14 @@ impl SnapshotBuilder {
         drop((rows, bar));
         let image = loader.database.commit(loader.batch).map_err(cause)?.image();
         let bar = Bar::delayed("Writing the snapshot", image.len(), Unit::Bytes);
-        let mut hash = Sha256::new();
+        let mut hash = Context::new(&SHA256);
         for offset in (0..image.len()).step_by(PIECE_BYTES) {
             let piece = image.read_at(offset, PIECE_BYTES).map_err(cause)?;
             hash.update(&piece);
             output.write_all(&piece)?;
             bar.add(piece.len() as u64);
         }
-        output.write_all(&hash.finalize())
+        output.write_all(hash.finish().as_ref())
     }
 }
 

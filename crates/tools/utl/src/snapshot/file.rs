@@ -12,11 +12,11 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use backup::{Parent, record};
 use base::{Revision, go};
 use cli::bar::Bar;
 use cli::failure::{Failure, Outcome, bad_args, fail};
-use sha2::{Digest as _, Sha256};
 use storage::bolt::{Batch, Database, Image};
 
 use crate::backup_source::ScratchDir;
@@ -97,7 +97,7 @@ impl SnapshotFile {
     fn seal(&self, image: &Image) -> io::Result<()> {
         let file = File::options().read(true).write(true).open(self.database())?;
         file.set_len(image.len())?;
-        let (mut hash, mut stored) = (Sha256::new(), Vec::new());
+        let (mut hash, mut stored) = (Context::new(&SHA256), Vec::new());
         for offset in (0..image.len()).step_by(PIECE_BYTES) {
             let piece = image.read_at(offset, PIECE_BYTES).map_err(super::build::cause)?;
             hash.update(&piece);
@@ -107,7 +107,7 @@ impl SnapshotFile {
                 file.write_all_at(&piece, offset)?;
             }
         }
-        file.write_all_at(&hash.finalize(), image.len())?;
+        file.write_all_at(hash.finish().as_ref(), image.len())?;
         file.sync_all()
     }
 
@@ -136,6 +136,7 @@ fn failure(path: &Path, error: &io::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
     use storage::bolt::{Options, View};
     use storage::disk::Real;
 

@@ -15,19 +15,17 @@
 //! start.
 
 use std::fs::File;
-use std::io::{Read as _, Seek as _, Write as _};
+use std::io::{Read as _, Seek as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use backup::{Parent, record};
 use base::{Revision, go};
-use cli::bar::{Bar, Unit};
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::{Flag, Kind};
 use cli::output::report;
 use logging::Level;
-use sha2::{Digest as _, Sha256};
 use storage::bolt::{self, Batch, Database, View};
 use storage::datadir::DataDir;
 use storage::disk::Real;
@@ -38,7 +36,7 @@ use super::bump;
 use super::cluster::Cluster;
 use super::directory::{Directory, check_free};
 use super::settings::{CONFIG_FILE, MemberSettings};
-use super::status::{status, storage_version, too_new};
+use super::status::{hash_and_copy, status, storage_version, too_new};
 use crate::files::{check_unpacked, damage, io_failure, lock_to_read, open_copy, path};
 use crate::{bad_args, fail, spinner};
 
@@ -136,8 +134,6 @@ pub(crate) const VERSION_MAX: (u64, u64) = base::etcd::LINE;
 /// A snapshot file with a digest is this much longer than a multiple of `SECTOR_BYTES`.
 pub(super) const DIGEST_BYTES: u64 = 32;
 pub(super) const SECTOR_BYTES: u64 = 512;
-/// The size of the copy buffer.
-pub(super) const COPY_BYTES: usize = 1 << 20;
 
 fn run(call: &Call) -> Outcome {
     let [file] = call.exactly("snapshot restore requires exactly one argument")?;
@@ -227,27 +223,16 @@ impl Restore<'_> {
         let mut copy =
             File::options().write(true).create_new(true).mode(0o600).open(to).map_err(failed)?;
         platform::owner::inherit(to);
-        let mut left = if has_digest { len - DIGEST_BYTES } else { len };
-        let mut hash = Sha256::new();
-        let mut buffer = vec![0; COPY_BYTES];
-        let progress = Bar::delayed("Copying the snapshot", left, Unit::Bytes);
-        while left > 0 {
-            let piece = usize::try_from(left).map_or(COPY_BYTES, |left| left.min(COPY_BYTES));
-            let piece = &mut buffer[..piece];
-            source.read_exact(piece).map_err(failed)?;
-            hash.update(&*piece);
-            copy.write_all(piece).map_err(failed)?;
-            left -= piece.len() as u64;
-            progress.add(piece.len() as u64);
-        }
+        let len = if has_digest { len - DIGEST_BYTES } else { len };
+        let found =
+            hash_and_copy(source, len, &mut copy, "Copying the snapshot").map_err(failed)?;
         if has_digest && !skip {
             let mut expected = [0; DIGEST_BYTES as usize];
             source.read_exact(&mut expected).map_err(failed)?;
-            let found = hash.finalize();
-            if expected[..] != found[..] {
+            if expected != found.as_ref() {
                 let list =
                     |bytes: &[u8]| bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(" ");
-                let (expected, found) = (list(&expected), list(&found));
+                let (expected, found) = (list(&expected), list(found.as_ref()));
                 return Err(fail(format!("expected sha256 [{expected}], got [{found}]")));
             }
         }

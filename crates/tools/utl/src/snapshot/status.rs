@@ -7,23 +7,26 @@
 
 use std::collections::HashSet;
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write};
 use std::path::Path;
 
+use aws_lc_rs::digest::{Context, Digest, SHA256};
 use base::go;
 use cli::bar::{Bar, Unit};
 use cli::command::{Call, Command};
 use cli::failure::{Failure, Outcome};
 use cli::output::{Format, print, unsupported};
 use cli::table::{ascii_table, table};
-use sha2::{Digest as _, Sha256};
 use storage::bolt::View;
 use store::mvcc::Parts;
 use store::{RevKey, Version, schema};
 
-use super::restore::{COPY_BYTES, DIGEST_BYTES, SECTOR_BYTES, VERSION_MAX};
+use super::restore::{DIGEST_BYTES, SECTOR_BYTES, VERSION_MAX};
 use crate::files::{check_exists, check_unpacked, damage, io_failure, open_to_read, path};
 use crate::{fail, result_format};
+
+/// The number of bytes that are read at a time.
+const PIECE_BYTES: u64 = 1 << 20;
 
 pub(super) static STATUS: Command = Command {
     name: "status",
@@ -62,17 +65,30 @@ fn digest_damage(path: &Path) -> io::Result<Option<(u64, &'static str)>> {
         DIGEST_BYTES => {}
         _ => return Ok(Some((end, "the SHA-256 digest is cut off, or other data follows it"))),
     }
-    let progress = Bar::delayed("Checking the digest", end, Unit::Bytes);
-    let (mut database, mut piece) = ((&mut file).take(end), vec![0; COPY_BYTES]);
-    let mut hash = Sha256::new();
-    while let count @ 1.. = database.read(&mut piece)? {
-        hash.update(&piece[..count]);
-        progress.add(count as u64);
-    }
+    let found = hash_and_copy(&mut file, end, &mut io::sink(), "Checking the digest")?;
     let mut expected = [0; DIGEST_BYTES as usize];
     file.read_exact(&mut expected)?;
-    let is_wrong = expected[..] != hash.finalize()[..];
+    let is_wrong = expected != found.as_ref();
     Ok(is_wrong.then_some((end, "the SHA-256 digest there does not match the data before it")))
+}
+
+/// Writes the next `len` bytes of `file` to `copy`, and returns their SHA-256 digest.
+pub(super) fn hash_and_copy(
+    file: &mut File,
+    len: u64,
+    copy: &mut impl Write,
+    label: &'static str,
+) -> io::Result<Digest> {
+    let progress = Bar::delayed(label, len, Unit::Bytes);
+    let (mut hash, mut piece) = (Context::new(&SHA256), Vec::new());
+    for offset in (0..len).step_by(PIECE_BYTES as usize) {
+        piece.resize((len - offset).min(PIECE_BYTES) as usize, 0);
+        file.read_exact(&mut piece)?;
+        hash.update(&piece);
+        copy.write_all(&piece)?;
+        progress.add(piece.len() as u64);
+    }
+    Ok(hash.finish())
 }
 
 /// The summary of a snapshot.

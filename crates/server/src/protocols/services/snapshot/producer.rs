@@ -6,11 +6,11 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use grpc::{Status, wire};
 use node::requests::Code;
 use proto::etcdserverpb::SnapshotResponse;
-use sha2::{Digest, Sha256};
 use storage::bolt::Image;
 use tokio::sync::{mpsc, oneshot};
 
@@ -51,7 +51,7 @@ impl Producer {
         // Signal the release now, because sending the digest may block.
         drop(gone);
         let Some(digest) = digest else { return };
-        let blob = Bytes::copy_from_slice(&digest.finalize());
+        let blob = Bytes::copy_from_slice(digest.finish().as_ref());
         let last = SnapshotResponse { blob, version, ..SnapshotResponse::default() };
         // Sending fails only if the receiver was dropped.
         let _gone = pieces.blocking_send(Ok(vec![wire::frame(&last)]));
@@ -59,8 +59,8 @@ impl Producer {
 
     /// Sends the pieces of the image and returns its digest. Returns `None` after a read error or
     /// if the receiver was dropped.
-    fn send_pieces(&self) -> Option<Sha256> {
-        let (mut digest, mut left) = (Sha256::new(), self.image.len());
+    fn send_pieces(&self) -> Option<Context> {
+        let (mut digest, mut left) = (Context::new(&SHA256), self.image.len());
         while left > 0 {
             let piece = self.read(&mut left, &mut digest);
             // A read error is sent to the receiver, and ends the snapshot.
@@ -74,7 +74,7 @@ impl Producer {
 
     /// Reads the piece that starts `left` bytes before the end of the image, subtracts it from
     /// `left`, and adds it to the digest.
-    fn read(&self, left: &mut u64, digest: &mut Sha256) -> Result<Piece, Status> {
+    fn read(&self, left: &mut u64, digest: &mut Context) -> Result<Piece, Status> {
         let Self { image, version, damage, .. } = self;
         let total = image.len();
         let at = total - *left;
