@@ -38,7 +38,7 @@ pub struct CommitWorker {
     clock: Arc<dyn Clock>,
     /// The changes of the last commit. They are kept here so that this worker, not the apply
     /// worker, spends the time to free them.
-    committed: Option<Frozen>,
+    pub(crate) committed: Option<Frozen>,
 }
 
 impl CommitWorker {

@@ -13,8 +13,17 @@
 //! objects, with delays and crashes between any two disk operations. For both, [`pump`] decides the
 //! order of effects, and [`ApplyWorker`] the order of what follows an applied entry.
 //!
-//! *Invariants.* Every error is fatal: the worker must not be used again, and the process logs the
-//! error and exits. A damaged database is not an error while the node can still replace it.
+//! *Invariants.* A member must start after a crash at any moment, with all that it has promised.
+//! `invariants.rs` checks the first three; the crash tests check the next two on images of the disk.
+//! 1. A receipt calls a write durable only after a sync, which covers all earlier writes too.
+//! 2. `commit index <= last entry of the log`, and `index of the database <= last entry of the
+//!    log`. A start refuses a directory that breaks either.
+//! 3. Only released segments are removed, oldest first, so the rest of the log has no gap.
+//! 4. A snapshot file is durable before its record enters the log, and that record before older
+//!    segments are released.
+//! 5. A database gets its final name only after the log has recorded its snapshot durably.
+//! 6. Every error is fatal: the worker must not be used again, and the process logs the error and
+//!    exits. A damaged database is not an error while the node can still replace it.
 //!
 //! *Absent.* Deciding on effects (crate `node`), threads and channels. The size of a worker's
 //! batch: the server passes all waiting effects, and the simulator a random number of them.
@@ -28,6 +37,8 @@ mod damaged;
 mod exchange;
 mod inspect;
 mod install;
+#[cfg(not(feature = "no-invariants"))]
+mod invariants;
 mod job;
 pub mod join_record;
 mod log;

@@ -39,7 +39,7 @@ pub struct Logged {
 
 /// Executes the log effects.
 pub struct LogWorker {
-    wal: Wal,
+    pub(crate) wal: Wal,
     snapshots: Snapshots,
     disk: Arc<dyn Disk>,
     wal_dir: PathBuf,

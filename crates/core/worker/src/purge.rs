@@ -24,13 +24,13 @@ const PURGE_LAG_FILES_MAX: usize = 64;
 /// Removes files. The log worker shares it with the thread that runs it.
 pub struct PurgeWorker {
     disk: Arc<dyn Disk>,
-    backlog: Mutex<Backlog>,
+    pub(crate) backlog: Mutex<Backlog>,
 }
 
 #[derive(Default)]
-struct Backlog {
+pub(crate) struct Backlog {
     /// A file stays here until its removal is durable.
-    chosen: VecDeque<PathBuf>,
+    pub(crate) chosen: VecDeque<PathBuf>,
     /// The files that were created since `chosen` was last empty, less those that were removed.
     lag: usize,
     /// Whether the disk needs the space of the chosen files.

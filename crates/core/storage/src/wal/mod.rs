@@ -414,6 +414,11 @@ impl Wal {
         self.last
     }
 
+    /// The last hard state that was read or appended.
+    pub const fn hard_state(&self) -> raftpb::HardState {
+        self.state
+    }
+
     /// The file that is being appended to.
     pub fn tail_path(&self) -> &Path {
         &self.tail().path

@@ -428,6 +428,7 @@ impl Member {
             _ if workload.is_some() => self.pass_time(rng),
             _ => self.time.pass(Duration::from_micros(rng.below(1500))),
         }
+        self.log.check_invariants(&self.commit).unwrap();
         Ok(())
     }
 
@@ -494,6 +495,7 @@ impl Member {
         let before = self.disk.operations();
         let logged = self.log.run(batch, &|| {});
         if let Ok(logged) = &logged {
+            logged.check_invariants().unwrap();
             // The log worker saves none of the member's own snapshot files, and syncs at most once.
             assert!(logged.saved.is_empty() && logged.syncs.len() <= 1, "{logged:?}");
         }
