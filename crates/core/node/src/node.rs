@@ -22,7 +22,6 @@ mod forwarding;
 #[cfg(not(feature = "no-invariants"))]
 mod invariants;
 mod leases;
-mod log_queue;
 mod proposals;
 mod ready;
 mod receipts;
@@ -58,10 +57,9 @@ use crate::reads::{Reads, Rounds};
 use crate::report::RepairStep;
 use crate::requests::Rejected;
 use crate::state::State;
-use log_queue::LogQueue;
 use proposals::Proposals;
 use snapshots::Snapshots;
-use work::{Applying, Logging, Repair, Shutdown};
+use work::{Applying, LogQueue, Logging, Repair, Shutdown};
 
 /// How long a member that has applied its own removal keeps running at least, so that its clients
 /// get their responses (`stopWithDelay` in etcd).

@@ -36,7 +36,6 @@ use store::watch::{Drained, Filter, Hold, Queue, SubscriptionId, Watched};
 
 mod delivery;
 mod early_progress;
-mod expulsion;
 mod history;
 mod progress;
 mod reader;
@@ -46,9 +45,8 @@ use early_progress::EarlyProgress;
 
 pub use delivery::Access;
 pub use early_progress::ProgressPacer;
-pub use expulsion::Expulsion;
 pub use progress::Notify;
-pub use response::{Header, Response};
+pub use response::{Expulsion, Header, Response};
 pub use store::watch::Event;
 
 /// The id in responses that concern no watcher.

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use super::db::{Database, Options};
 use super::error::Error;
-use super::leaves::Leaves;
 use super::meta::{META_BYTES, Meta};
 use super::page::{Elements, Header, PageId};
+use super::reach::Leaves;
 use crate::disk::Disk;
 
 /// A larger leaf is not buffered, but left to the walk.

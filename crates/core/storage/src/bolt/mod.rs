@@ -39,11 +39,9 @@ mod incoming;
 #[cfg(not(feature = "no-invariants"))]
 mod invariants;
 mod journal;
-mod leaves;
 mod lookup;
 mod meta;
 mod open;
-mod pack;
 mod page;
 mod pager;
 mod previous;

@@ -40,9 +40,9 @@ use parking_lot::Mutex;
 
 use super::cache::Cache;
 use super::error::Error;
-use super::leaves::Leaves;
 use super::meta::{Seal, Txid};
 use super::page::{FLAG_FREELIST, Fault, HEADER, Header, Page, PageId};
+use super::reach::Leaves;
 use super::sums::{Sums, sum};
 use crate::disk::File;
 

@@ -10,11 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::error::Error;
-use super::leaves::Leaves;
 use super::meta::{self, Chosen};
 use super::open::{check_length, first_view, known_sums, take_lock, validate};
 use super::page::PageId;
 use super::pager::Pager;
+use super::reach::Leaves;
 use super::sums::Sums;
 use super::view::View;
 use crate::datadir;

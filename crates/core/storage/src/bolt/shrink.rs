@@ -25,10 +25,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::batch::Batch;
 use super::db::{Database, merge_buckets};
 use super::error::Error;
 use super::meta::Txid;
-use super::pack::Position;
 use super::page::{DEPTH_MAX, PageId};
 use super::reach::Root;
 use super::view::View;
@@ -373,5 +373,35 @@ impl<'m, 'w> Mover<'m, 'w> {
             _ => self.writer.relink(&page, &children),
         };
         Ok((new, rest))
+    }
+}
+
+/// A slice that packs ends once it has read this many bytes of rows.
+const PACKED_BYTES_MAX: usize = if cfg!(test) { 256 << 10 } else { 4 << 20 };
+
+/// The bucket and the key at which a slice begins.
+type Position = (Bytes, Bytes);
+
+impl Database {
+    /// Fills the leaves that deletions have left partly empty, by committing one slice of rows
+    /// unchanged: a commit joins the adjacent leaves that it touches. Returns the position of the
+    /// next slice, if there is one.
+    fn pack_slice(&mut self, (first, key): Position) -> Result<Option<Position>, Error> {
+        let (mut batch, mut bytes, mut next) = (Batch::default(), 0, None);
+        'buckets: for bucket in self.view.buckets()?.into_iter().filter(|it| *it >= first) {
+            for row in self.view.scan(&bucket, if bucket == first { &key } else { &[] }) {
+                let (key, value) = row?;
+                if bytes >= PACKED_BYTES_MAX {
+                    next = Some((bucket.clone(), key));
+                    break 'buckets;
+                }
+                bytes += key.len() + value.len();
+                // A larger row fills its own pages.
+                if value.len() < self.pager.page_size {
+                    batch.put(&bucket, key, value);
+                }
+            }
+        }
+        self.commit(batch).map(|_| next)
     }
 }

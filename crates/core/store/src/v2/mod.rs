@@ -25,7 +25,6 @@ mod event;
 mod export;
 mod history;
 mod import;
-mod load;
 mod node;
 mod path;
 mod stats;
@@ -35,9 +34,12 @@ mod watch;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message as _;
 use proto::etcdserverpb::Request;
 
-use crate::backend::Memtable;
+use crate::backend::{Memtable, Tables};
+use crate::error::Damage;
+use crate::schema;
 use crate::sync::Mutex;
 pub use census::Census;
 pub use error::{Code, Refused};
@@ -48,7 +50,7 @@ pub use import::{ImportError, Old};
 pub use node::{Content, Node};
 pub use path::{DEPTH_MAX, PATH_BYTES_MAX, TooLong, clean, clean_path};
 pub use stats::{Counted, Stats};
-use tree::Tree;
+use tree::{NodeRow, Tree};
 pub use watch::Watcher;
 use watch::Watchers;
 
@@ -182,4 +184,42 @@ impl V2 {
 
 fn first_index(members: usize) -> u64 {
     2 * members as u64 + 1
+}
+
+impl V2 {
+    /// Loads bucket `v2`. A missing bucket yields an empty store.
+    pub(crate) fn load(tables: &Tables) -> Result<Self, Damage> {
+        let mut state = State::default();
+        let buckets = tables.database.buckets()?;
+        if !buckets.iter().any(|bucket| bucket == schema::V2) {
+            return Ok(Self::default());
+        }
+        for (key, row) in tables.bucket_rows(schema::V2)? {
+            let damaged = |what: String| Damage::row(schema::V2, &key, what);
+            if key.starts_with(b"/") {
+                let row = NodeRow::decode(row).map_err(|error| damaged(error.to_string()))?;
+                let content = match row.value {
+                    Some(value) => Content::Value(value),
+                    None => Content::Children(Default::default()),
+                };
+                let NodeRow { created, modified, expiration, .. } = row;
+                state.tree.restore(&key, Node { created, modified, expiration, content });
+            } else if key == schema::V2_INDEX {
+                let index = schema::read_number(&row);
+                state.tree.set_index(
+                    index.ok_or_else(|| damaged("the value is not an 8-byte number".to_owned()))?,
+                );
+            } else {
+                let event = Event::decode(row).map_err(|error| damaged(error.to_string()))?;
+                state.history.restore(event);
+            }
+        }
+        Ok(Self { state: Mutex::new(state) })
+    }
+}
+
+impl std::fmt::Debug for V2 {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("V2").field("index", &self.index()).finish()
+    }
 }

@@ -13,16 +13,13 @@
 //! *Absent.* Alarms of other members of the cluster, and those that a client has raised.
 //! Compactions: being full discards no history, unless [`super::when_full`] is enabled.
 
-mod alarm;
-
 use std::time::Duration;
 
 use base::{MemberId, Moment, Revision};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest, RequestHeader};
+use store::Shared;
 use store::schema::QUOTA_AUTHOR;
-
-pub use alarm::QuotaAlarm;
 
 /// How often [`Reclaimer::tick`] must be called.
 pub const INTERVAL: Duration = Duration::from_millis(500);
@@ -122,6 +119,54 @@ impl Reclaimer {
         (had_room && is_due).then(|| {
             (self.requested, self.disarmed_after) = (Some(now), space.compacted);
             Step::Disarm
+        })
+    }
+}
+
+/// Without a saved revision, an alarm found at startup is attributed to the quota if the database
+/// file has reached this percentage of the quota. etcd's data directories never have a saved
+/// revision.
+const FULL_PERCENT: u64 = 90;
+
+/// Tracks this member's `NOSPACE` alarm if the quota raised it, not if a client did. The store
+/// records who raised an alarm and when, but etcd does not. So the caller also saves
+/// [`Self::raised_at`] in a file.
+#[derive(Debug)]
+pub struct QuotaAlarm {
+    member: MemberId,
+    /// The revision of an alarm that was raised before this process started and is still active.
+    inherited: Option<Revision>,
+    raised_at: Option<Revision>,
+}
+
+impl QuotaAlarm {
+    /// Creates the tracker. `saved` is the last [`Self::raised_at`] of the previous process.
+    pub fn new(store: &Shared, member: MemberId, saved: Option<Revision>) -> Self {
+        let is_full =
+            store.quota().is_some_and(|quota| store.db_size() >= quota / 100 * FULL_PERCENT);
+        let inherited = saved.or(is_full.then(|| store.revision()));
+        Self { member, inherited, raised_at: saved }
+    }
+
+    /// The revision at which the alarm was raised, as of the last update.
+    pub const fn raised_at(&self) -> Option<Revision> {
+        self.raised_at
+    }
+
+    /// Whether an alarm is active, or the state of a past alarm has yet to be cleared.
+    pub fn needs_update(&self, store: &Shared) -> bool {
+        self.inherited.or(self.raised_at).or(store.quota_alarm(self.member)).is_some()
+    }
+
+    /// Refreshes the alarm state, and returns the member's space usage while the alarm is active.
+    pub fn update(&mut self, store: &Shared) -> Option<Space> {
+        let is_active = store.has_space_alarm(self.member);
+        self.inherited = self.inherited.filter(|_| is_active);
+        self.raised_at = store.quota_alarm(self.member).or(self.inherited);
+        self.raised_at.filter(|_| is_active).map(|_| Space {
+            used_bytes: store.used_bytes(),
+            quota_bytes: store.quota(),
+            compacted: store.view().compact_revision(),
         })
     }
 }

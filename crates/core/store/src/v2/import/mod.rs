@@ -8,14 +8,11 @@
 //! *Invariants.* The v2 indexes are the same as in etcd, whose internal changes to members and the
 //! cluster version also increment the index.
 //!
-//! *Absent.* Reading files, and deciding whether a member may migrate (see `worker::old`).
+//! *Absent.* Reading files, and deciding whether a member may migrate (see `worker::V2Fate`).
 //!
 //! *Contract.* `server/etcdserver/apply_v2.go` and `api/membership` of etcd v3.4.
 
 mod document;
-mod error;
-
-pub use error::ImportError;
 
 use base::LogIndex;
 use bytes::Bytes;
@@ -25,12 +22,11 @@ use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use super::census::Census;
 use super::error::Code;
 use super::event::{Action, Event, Shown};
-use super::{State, V2, path};
+use super::{State, TooLong, V2, path};
 use crate::backend::Memtable;
-use crate::legacy;
 use crate::membership::{InvalidEntry, Member, Membership};
-use crate::schema;
 use crate::sync::Mutex;
+use crate::{BadEntry, legacy, schema};
 
 /// The v2 store of an older etcd as of one log entry.
 #[derive(Default)]
@@ -149,4 +145,36 @@ impl Old {
         self.table.copy_bucket(schema::V2, table);
         V2 { state: Mutex::new(self.state) }
     }
+}
+
+/// Why etcd's v2 store, or an entry that changes it, cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum ImportError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    TooLong(#[from] TooLong),
+    #[error("{0:?} in {1:?} is not a valid key name")]
+    Name(String, Bytes),
+    #[error("{path} has invalid expiration time {text:?}")]
+    Expiration { path: String, text: String },
+    #[error("invalid event history: {size} events in {slots} slots")]
+    HistorySize { size: usize, slots: usize },
+    #[error("the event history has a gap")]
+    HistoryGap,
+    #[error("event {0} is out of order")]
+    HistoryOrder(u64),
+    #[error("unknown event action {0:?}")]
+    Action(String),
+    #[error("invalid member ID \"{}\"", .0.escape_ascii())]
+    MemberId(Vec<u8>),
+    #[error(transparent)]
+    Request(#[from] BadEntry),
+    #[error("not a conf change: {0}")]
+    ConfChange(String),
+    #[error("{0}")]
+    Refused(String),
+    #[error("entry {0}: {1}")]
+    Entry(u64, Box<Self>),
 }
