@@ -5,13 +5,13 @@ use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Rng, Term};
 use proto::raftpb::{Entry, HardState, Message, MessageType, Snapshot};
 
-use crate::archive::Archive;
 use crate::config::{Config, ConfigError, Restored};
 use crate::failover::Suspicion;
 use crate::log::{Log, Position, snapshot_position};
 use crate::log_lines::{LogLine, Lost};
 use crate::membership::proven_commit;
 use crate::message;
+use crate::old_entries::OldEntries;
 use crate::read::Reads;
 use crate::ready::{Append, AppendReceipt, Ready, SoftState};
 use crate::tracker::Tracker;
@@ -94,7 +94,7 @@ pub struct Raft {
     pub(crate) rng: Rng,
     /// Messages that may be sent at once.
     pub(crate) outbox: Vec<Message>,
-    pub(crate) archive: Archive,
+    pub(crate) old_entries: OldEntries,
     /// Messages that may be sent only when the next write to the log is durable.
     pub(crate) after_append: Vec<Message>,
     /// Entries or a commit index are to be sent with the next ready.
@@ -160,7 +160,7 @@ impl Raft {
             campaign_delay: 0,
             suspicion: None,
             outbox: Vec::new(),
-            archive: Archive::default(),
+            old_entries: OldEntries::default(),
             after_append: Vec::new(),
             append_due: false,
             heartbeat_due: false,

@@ -155,7 +155,7 @@ impl Raft {
     // ---- roles ----
 
     fn reset(&mut self, term: Term) {
-        self.archive.clear();
+        self.old_entries.clear();
         // Keep the vote within a term. A candidate that becomes a follower could otherwise vote a
         // second time.
         if self.term != term {

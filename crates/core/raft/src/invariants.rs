@@ -21,7 +21,7 @@ impl Raft {
         self.log.check_positions()?;
         self.check_ballot()?;
         self.check_reads()?;
-        self.check_archive()?;
+        self.check_old_entries()?;
         self.check_outbox()?;
         match self.role {
             Role::Leader => self.check_leader()?,
@@ -67,7 +67,7 @@ impl Raft {
     fn check_not_leader(&self) -> Checked {
         invariant!(self.transferee.is_none() && !self.is_quorum_in_doubt);
         invariant!(!self.append_due && !self.heartbeat_due);
-        invariant!(self.archive.starts.is_empty(), self.archive);
+        invariant!(self.old_entries.starts.is_empty(), self.old_entries);
         invariant!(self.reads.waiting.is_empty() && self.reads.newest() == 0, self.reads);
         for (id, progress) in self.tracker.members().filter(|(id, _)| *id != self.config.id) {
             invariant!(progress.matched == LogIndex(0), id, progress);
@@ -111,16 +111,19 @@ impl Raft {
         Ok(())
     }
 
-    fn check_archive(&self) -> Checked {
-        let (archive, base) = (&self.archive, self.log.base());
-        if let (Some(floor), Some(newest)) = (archive.starts.first(), archive.starts.last()) {
-            invariant!(archive.starts.is_sorted_by(|a, b| a.index < b.index && a.term < b.term));
-            invariant!(floor.index < base.index, archive, base);
-            invariant!(newest.index <= base.index && newest.term == base.term, archive, base);
+    fn check_old_entries(&self) -> Checked {
+        let (old_entries, base) = (&self.old_entries, self.log.base());
+        if let (Some(floor), Some(newest)) = (old_entries.starts.first(), old_entries.starts.last())
+        {
+            invariant!(
+                old_entries.starts.is_sorted_by(|a, b| a.index < b.index && a.term < b.term)
+            );
+            invariant!(floor.index < base.index, old_entries, base);
+            invariant!(newest.index <= base.index && newest.term == base.term, old_entries, base);
         }
-        for (at, (id, ..)) in archive.wanted.iter().enumerate() {
-            invariant!(archive.reading.contains(id), archive);
-            invariant!(archive.wanted[..at].iter().all(|(other, ..)| other != id), archive);
+        for (at, (id, ..)) in old_entries.wanted.iter().enumerate() {
+            invariant!(old_entries.reading.contains(id), old_entries);
+            invariant!(old_entries.wanted[..at].iter().all(|(other, ..)| other != id), old_entries);
         }
         Ok(())
     }

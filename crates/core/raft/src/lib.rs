@@ -66,7 +66,6 @@
 //! that could not be applied is replaced by an empty entry, and an applied change survives crashes
 //! (`membership.rs`).
 
-mod archive;
 mod confchange;
 mod config;
 mod contradiction;
@@ -81,6 +80,7 @@ mod log;
 mod log_lines;
 mod membership;
 mod message;
+mod old_entries;
 mod progress;
 mod propose;
 pub mod quorum;

@@ -92,7 +92,7 @@ impl Raft {
         let is_probe = progress.state == ProgressState::Probe;
         let mut entries = Vec::new();
         if index < self.log.base().index {
-            self.want_archived(to);
+            self.want_old_entries(to);
         } else if progress.takes_entries() {
             entries = self.log.entries_after(index, self.config.message_bytes_max);
         }

@@ -36,7 +36,7 @@ impl Hash for Raft {
             suspicion,
             rng: _,
             outbox,
-            archive,
+            old_entries,
             after_append,
             append_due,
             heartbeat_due,
@@ -53,7 +53,7 @@ impl Hash for Raft {
         (config.id, term, vote, role, leader, log, tracker, reads, snapshot).hash(hasher);
         (transferee, transfer_ticks_left, conf_change_until, configured).hash(hasher);
         (election_elapsed, heartbeat_elapsed, election_timeout, leaderless_elapsed).hash(hasher);
-        (check_elapsed, is_quorum_in_doubt, campaign_delay, suspicion, archive).hash(hasher);
+        (check_elapsed, is_quorum_in_doubt, campaign_delay, suspicion, old_entries).hash(hasher);
         (append_due, heartbeat_due, lost, heartbeats_past_log_end).hash(hasher);
         (has_left_reused_term, is_contradicted, prev_hard_state, prev_soft_state).hash(hasher);
         for messages in [outbox, after_append] {

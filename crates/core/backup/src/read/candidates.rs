@@ -20,9 +20,9 @@ use crate::timeline::Timeline;
 /// The number of crossings that a refusal lists.
 const CROSSINGS_MAX: usize = 8;
 
-/// What is known about the entries after the previous stamp, up to `index`.
+/// The entries after the previous span, up to `index`, and what is known about their times.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Stamp {
+pub(super) struct Span {
     pub(super) index: LogIndex,
     pub(super) revision: Revision,
     /// No entry was committed before this time, which is 0 if unknown.
@@ -68,29 +68,29 @@ impl fmt::Display for Candidates {
 /// The only state that the cluster can have had at a time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Found {
-    pub(super) stamp: Stamp,
+    pub(super) span: Span,
     /// Whether no entry is known to be later than that time.
     pub(super) is_latest: bool,
 }
 
-/// The first stamp that is certainly after the time, and the candidates that it leaves.
+/// The first span that is certainly after the time, and the candidates that it leaves.
 #[derive(Clone, Copy)]
 struct Limit {
     earliest_ms: u64,
-    last: Stamp,
+    last: Span,
     has_changes: bool,
 }
 
-/// Takes the stamps of a timeline in the order of the log, in constant memory.
+/// Takes the spans of a timeline in the order of the log, in constant memory.
 #[derive(Clone, Default)]
 pub(super) struct Search {
     pub(super) wanted_ms: u64,
     /// Whether states with the same revision count as one.
     wants_only_keys: bool,
-    previous: Option<Stamp>,
+    previous: Option<Span>,
     highest_earliest_ms: u64,
-    /// The last stamp that is certainly before the time.
-    before: Option<Stamp>,
+    /// The last span that is certainly before the time.
+    before: Option<Span>,
     /// Whether the state has changed since `before`.
     has_changes: bool,
     after: Option<Limit>,
@@ -105,12 +105,12 @@ impl Search {
         Self { wanted_ms, wants_only_keys, ..Self::default() }
     }
 
-    /// The index of the last stamp.
+    /// The index of the last span.
     pub(super) fn index(&self) -> LogIndex {
         self.previous.unwrap_or_default().index
     }
 
-    /// Whether no stamp so far is certainly after the time.
+    /// Whether no span so far is certainly after the time.
     pub(super) const fn is_open(&self) -> bool {
         self.after.is_none()
     }
@@ -122,12 +122,12 @@ impl Search {
         }
     }
 
-    pub(super) fn push(&mut self, stamp: Stamp) {
-        let earliest_ms = if stamp.is_refuted { 0 } else { stamp.earliest_ms };
+    pub(super) fn push(&mut self, span: Span) {
+        let earliest_ms = if span.is_refuted { 0 } else { span.earliest_ms };
         let (is_before, is_after) =
-            (stamp.latest_ms <= self.wanted_ms, earliest_ms > self.wanted_ms);
+            (span.latest_ms <= self.wanted_ms, earliest_ms > self.wanted_ms);
         let contradicts =
-            |earlier_ms: u64| earlier_ms.saturating_sub(stamp.latest_ms) > TOLERANCE_MS;
+            |earlier_ms: u64| earlier_ms.saturating_sub(span.latest_ms) > TOLERANCE_MS;
         self.after.take_if(|limit| is_before || contradicts(limit.earliest_ms));
         if is_after {
             let (last, has_changes) = (self.previous.unwrap_or_default(), self.has_changes);
@@ -136,14 +136,14 @@ impl Search {
         if !is_before {
             self.note_crossing();
         }
-        self.has_changes |= !stamp.is_inert;
+        self.has_changes |= !span.is_inert;
         if is_before && !contradicts(self.highest_earliest_ms) {
-            (self.before, self.has_changes, self.cause) = (Some(stamp), false, None);
+            (self.before, self.has_changes, self.cause) = (Some(span), false, None);
             self.crossings.clear();
         }
-        self.may_reach_back |= is_before || (self.is_open() && stamp.earliest_ms != 0);
+        self.may_reach_back |= is_before || (self.is_open() && span.earliest_ms != 0);
         self.highest_earliest_ms = self.highest_earliest_ms.max(earliest_ms);
-        self.previous = Some(stamp);
+        self.previous = Some(span);
     }
 
     fn note_crossing(&mut self) {
@@ -154,7 +154,8 @@ impl Search {
         }
     }
 
-    /// Ends the search after the last stamp of `timeline`.
+    /// Call this once all spans of `timeline` are pushed. Returns the only state that the cluster
+    /// can have had at the wanted time, and fails if the backup has none or allows several.
     pub(super) fn finish(mut self, timeline: &Timeline) -> Result<Found, RestoreError> {
         let mut bases = timeline.bases.iter().map(|base| base.parts);
         let oldest = bases.clone().next().ok_or(RestoreError::NoBase(timeline.id))?;
@@ -167,13 +168,13 @@ impl Search {
             return Err(RestoreError::TooEarly(oldest));
         }
         match (self.before, self.cause) {
-            (Some(stamp), _) if !has_changes || is_on(Mutant::RestoreOldestCandidate) => {
-                let index = base.map_or(stamp.index, |base| base.at.index.max(stamp.index));
-                Ok(Found { stamp: Stamp { index, ..stamp }, is_latest: self.after.is_none() })
+            (Some(span), _) if !has_changes || is_on(Mutant::RestoreOldestCandidate) => {
+                let index = base.map_or(span.index, |base| base.at.index.max(span.index));
+                Ok(Found { span: Span { index, ..span }, is_latest: self.after.is_none() })
             }
-            (Some(stamp), None) if self.wants_only_keys && stamp.revision == last.revision => {
-                let stamp = Stamp { index: last.index, ..stamp };
-                Ok(Found { stamp, is_latest: self.after.is_none() })
+            (Some(span), None) if self.wants_only_keys && span.revision == last.revision => {
+                let span = Span { index: last.index, ..span };
+                Ok(Found { span, is_latest: self.after.is_none() })
             }
             // A missing key or permission has a remedy of its own.
             (_, Some(cause)) if !cause.is_damage() => Err(cause),

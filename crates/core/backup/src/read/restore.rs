@@ -63,8 +63,8 @@ impl Archive {
         let later = timeline.bases.iter().find(|it| target == Target::Revision(it.parts.revision));
         let result = self.restore_from_any(timeline, &is_usable, stop, scratch, progress);
         match (result, found, later) {
-            (Ok(restored), Some(Found { stamp, is_latest }), _) => {
-                Ok(Restored { time_ms: stamp.latest_ms, is_latest, ..restored })
+            (Ok(restored), Some(Found { span, is_latest }), _) => {
+                Ok(Restored { time_ms: span.latest_ms, is_latest, ..restored })
             }
             (Err(RestoreError::TooEarly(_) | RestoreError::Stopped { .. }), _, Some(base)) => {
                 Err(RestoreError::OnlyLater(base.parts))
@@ -97,7 +97,7 @@ impl Archive {
             Target::Time(time_ms) | Target::KeysAt(time_ms) => {
                 let search = Search::new(time_ms, matches!(target, Target::KeysAt(_)));
                 let found = self.find(timeline, search)?;
-                (Stop::Index(found.stamp.index), Some(found))
+                (Stop::Index(found.span.index), Some(found))
             }
         })
     }

@@ -8,7 +8,7 @@ use proto::etcdserverpb::InternalRaftRequest;
 use proto::raftpb::{Entry, EntryType};
 
 use super::Archive;
-use super::candidates::{Found, Search, Stamp};
+use super::candidates::{Found, Search, Span};
 use super::error::RestoreError;
 use crate::TOLERANCE_MS;
 use crate::name::{Base, Segment};
@@ -23,26 +23,25 @@ struct Link {
     /// The index after which the object begins, or that of a base.
     from: LogIndex,
     /// What the name says.
-    stamp: Stamp,
+    span: Span,
     /// `None` for a base.
     writer: Option<u32>,
 }
 
 /// The longest segments from the start to the end, and the bases that the log does not reach.
 fn chain(timeline: &Timeline) -> Vec<Link> {
-    let stamp =
-        |index, revision, latest_ms| Stamp { index, revision, latest_ms, ..Stamp::default() };
+    let span = |index, revision, latest_ms| Span { index, revision, latest_ms, ..Span::default() };
     let bases = timeline.bases.iter().map(|base| {
         let Base { at, revision, time_ms, .. } = base.parts;
-        Link { from: at.index, stamp: stamp(at.index, revision, time_ms), writer: None }
+        Link { from: at.index, span: span(at.index, revision, time_ms), writer: None }
     });
     let segments = timeline.segments.iter().map(|segment| {
         let Segment { from, to, revision, time_ms, writer, .. } = segment.parts;
-        Link { from: from.index, stamp: stamp(to.index, revision, time_ms), writer: Some(writer) }
+        Link { from: from.index, span: span(to.index, revision, time_ms), writer: Some(writer) }
     });
     let mut links: Vec<Link> = bases.chain(segments).collect();
-    links.sort_by_key(|it| (it.from, it.writer.is_some(), std::cmp::Reverse(it.stamp.index)));
-    links.dedup_by(|next, previous| next.stamp.index <= previous.stamp.index);
+    links.sort_by_key(|it| (it.from, it.writer.is_some(), std::cmp::Reverse(it.span.index)));
+    links.dedup_by(|next, previous| next.span.index <= previous.span.index);
     links
 }
 
@@ -63,7 +62,7 @@ impl Archive {
     fn search(&self, timeline: &Timeline, mut search: Search) -> Result<Found, RestoreError> {
         let (links, wanted_ms) = (chain(timeline), search.wanted_ms);
         let is_smooth = |one: &Link, next: &Link| {
-            let (one_ms, next_ms) = (one.stamp.latest_ms, next.stamp.latest_ms);
+            let (one_ms, next_ms) = (one.span.latest_ms, next.span.latest_ms);
             one.writer == next.writer
                 && one_ms <= next_ms
                 && !(one_ms..next_ms).contains(&wanted_ms)
@@ -73,16 +72,16 @@ impl Archive {
                 if let Some(gap) = timeline.gap_after(search.index()).filter(|_| at > 0) {
                     search.lacks(RestoreError::Missing { timeline: timeline.id, gap });
                 }
-                search.push(Stamp { index: link.from, ..link.stamp });
+                search.push(Span { index: link.from, ..link.span });
             }
             let is_name_enough = links[..at].last().is_some_and(|it| is_smooth(it, link))
                 && links.get(at + 1).is_some_and(|it| is_smooth(link, it))
-                && (link.stamp.latest_ms <= wanted_ms || !search.is_open());
+                && (link.span.latest_ms <= wanted_ms || !search.is_open());
             if !is_name_enough {
-                self.read_until(timeline, link.stamp.index, &mut search)?;
+                self.read_until(timeline, link.span.index, &mut search)?;
             }
-            if search.index() < link.stamp.index {
-                search.push(link.stamp);
+            if search.index() < link.span.index {
+                search.push(link.span);
             }
         }
         search.finish(timeline)
@@ -109,7 +108,7 @@ impl Archive {
                 break;
             };
             tried.push(segment.parts);
-            match self.read_stamps(timeline, segment, last, search) {
+            match self.read_spans(timeline, segment, last, search) {
                 Err(error) if error.is_about_one_object() => cause = Some(error),
                 result => result?,
             }
@@ -117,7 +116,7 @@ impl Archive {
         Ok(())
     }
 
-    fn read_stamps(
+    fn read_spans(
         &self,
         timeline: &Timeline,
         segment: &Listed<Segment>,
@@ -137,7 +136,7 @@ impl Archive {
             let setbacks = timeline.setbacks.iter().rev().take_while(|it| it.index >= index);
             let existed_ms = setbacks.map(|it| it.time_ms).fold(existed_ms, u64::min);
             let earliest_ms = batch.earliest_ms.unwrap_or(batch.time_ms);
-            search.push(Stamp {
+            search.push(Span {
                 index,
                 revision: batch.revision,
                 earliest_ms,

@@ -146,7 +146,7 @@ impl Node {
 
     /// Has the log worker read the entries that raft no longer has in memory.
     pub(super) fn read_old_entries(&mut self) {
-        while let Some((to, first, bytes)) = self.raft.take_archive_read() {
+        while let Some((to, first, bytes)) = self.raft.take_old_entries_read() {
             // Read beyond the start of the log in memory. That start moves on during each read, so
             // the member might otherwise never reach it.
             let (log, index) = (self.raft.log(), self.raft.log().applied());
@@ -161,7 +161,7 @@ impl Node {
         first: LogIndex,
         read: &Result<Vec<Entry>, String>,
     ) {
-        let ok = self.raft.send_archived(to, first, read.as_deref().map_err(String::as_str));
+        let ok = self.raft.send_old_entries(to, first, read.as_deref().map_err(String::as_str));
         if !ok && !self.snapshots.recipients.is_sending(to) {
             // If the member has had a snapshot, that did not help, so the next one has to wait.
             self.snapshots.recipients.end(to, false, self.now);

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::batch::Batch;
 use super::error::Error;
 use super::freelist::{Free, Reclaim};
-use super::journal::{Journal, PageSums, Stamp};
+use super::journal::{Journal, PageSums, Tag};
 use super::meta::{self, Meta, Seal, Txid};
 use super::open::{choose, create, first_view, known_sums, lock, validate};
 use super::page::{Page, PageId};
@@ -97,8 +97,8 @@ pub struct Database {
     pub(super) reclaim: Reclaim,
     /// The page checksum file, if checksums are enabled.
     pub(super) journal: Option<Journal>,
-    /// The stamp of the newest state, if the checksum file has the checksums of that state.
-    pub(super) stamp: Option<Stamp>,
+    /// The tag of the newest state, if the checksum file has the checksums of that state.
+    pub(super) tag: Option<Tag>,
     /// The first page and length of a freelist written by bbolt. The first commit frees it.
     pub(super) freelist: Option<(PageId, u64)>,
     /// Whether [`Self::validate`] has succeeded. Until then, the free pages are unknown.
@@ -186,10 +186,10 @@ impl Database {
         }
         let mut pager = Pager::new(file, path.into(), page_size, options.cache_bytes);
         (pager.pause, pager.progress) = (options.pause, options.progress);
-        let mut stamp = None;
+        let mut tag = None;
         if let Some(journal) = &journal {
             let known = known_sums(disk, &journal.path, &pager, &chosen)?;
-            stamp = known.as_ref().map(|known| known.stamp);
+            tag = known.as_ref().map(|known| known.tag);
             pager.sums = Some(known.map(|known| known.sums).unwrap_or_default());
         }
         *pager.leaves.get_mut() = Some(Leaves::default());
@@ -204,7 +204,7 @@ impl Database {
             free: Free::default(),
             reclaim: Reclaim::default(),
             journal,
-            stamp,
+            tag,
             freelist: None,
             is_validated: false,
             sync: options.sync,
@@ -251,12 +251,12 @@ impl Database {
         let root_sum = self.root_sum();
         self.rewrite_meta(root_sum)?;
         self.is_meta_rewritten = true;
-        let stamp = Stamp::new(self.view.meta(), root_sum);
+        let tag = Tag::new(self.view.meta(), root_sum);
         if let (Some(journal), Some(sums)) = (&mut self.journal, &self.pager.sums)
-            && self.stamp != Some(stamp)
+            && self.tag != Some(tag)
         {
-            journal.start(stamp, self.view.meta().high_water, sums);
-            self.stamp = Some(stamp);
+            journal.start(tag, self.view.meta().high_water, sums);
+            self.tag = Some(tag);
         }
         Ok(())
     }
@@ -396,7 +396,7 @@ impl Database {
         let root_sum = if self.journal.is_some() { sum(first_page) } else { 0 };
         // Store the checksums before the meta page. A process that is killed in between would
         // otherwise leave a state without stored checksums.
-        let sums = self.record_sums(&built, Stamp::new(&meta, root_sum));
+        let sums = self.record_sums(&built, Tag::new(&meta, root_sum));
         self.poison_on_error(|database| database.write_meta(&meta, root_sum))?;
         self.slot = txid.0 % 2;
         self.other_end = old.high_water;
@@ -456,7 +456,7 @@ impl Database {
     }
 
     /// Computes the checksums of a commit's new pages and appends them to the checksum file.
-    fn record_sums(&mut self, built: &Built, after: Stamp) -> PageSums {
+    fn record_sums(&mut self, built: &Built, after: Tag) -> PageSums {
         let root_sum = self.root_sum();
         let (Some(journal), Some(known)) = (&mut self.journal, &self.pager.sums) else {
             return PageSums::new();
@@ -470,8 +470,8 @@ impl Database {
             sums.extend((*id..).map(PageId).zip(pages.map(sum)));
         }
         let before = self.view.meta();
-        let stamp = self.stamp.replace(after).unwrap_or_else(|| Stamp::new(before, root_sum));
-        journal.append((stamp, before.high_water, known), after, &sums);
+        let tag = self.tag.replace(after).unwrap_or_else(|| Tag::new(before, root_sum));
+        journal.append((tag, before.high_water, known), after, &sums);
         sums
     }
 

@@ -1,23 +1,23 @@
 //! The checksum file, which stores the checksums of the database's pages across restarts.
 //!
 //! ```text
-//!  magic │ all sums, stamp t │ commit t+1: its pages, stamp t+1 │ commit t+2 .. │
-//!                                     length u32 | crc u32 | stamp u64 | runs ..
-//!                                     run: first page u64 | count u32 | sum u32 ..
+//!  magic │ all sums, tag t │ commit t+1: its pages, tag t+1 │ commit t+2 .. │
+//!                                   length u32 | crc u32 | tag u64 | runs ..
+//!                                   run: first page u64 | count u32 | sum u32 ..
 //! ```
 //!
-//! A stamp identifies the state after a commit. It combines the digest of the meta page with the
+//! A tag identifies the state after a commit. It combines the digest of the meta page with the
 //! checksum of the root page, which is also stored in the meta page. Opening a database loads the
-//! records up to the one stamped with the opened state. If no record has that stamp, the checksums
-//! are recomputed from the pages. A meta page written by bbolt has no root checksum, so its stamp
+//! records up to the one tagged with the opened state. If no record has that tag, the checksums
+//! are recomputed from the pages. A meta page written by bbolt has no root checksum, so its tag
 //! differs even if its fields match by chance.
 //!
 //! *Invariants.*
-//! 1. A record is written before the meta page with its stamp. So after a process is killed, the
+//! 1. A record is written before the meta page with its tag. So after a process is killed, the
 //!    file has the checksums of whichever state is opened next.
 //! 2. The file is at most twice its initial size plus [`GROWTH_BYTES_MAX`] plus one commit.
 //!
-//! *Absent.* Syncs: a power loss may lose the last records and their stamp. Error reporting: after
+//! *Absent.* Syncs: a power loss may lose the last records and their tag. Error reporting: after
 //! a write error the database continues without the file and recreates it later.
 
 use std::io;
@@ -31,11 +31,11 @@ use crate::disk::{Disk, File, Open, with_suffix};
 
 /// The first bytes of the checksum file. A new format version needs a new value.
 const MAGIC: [u8; 8] = *b"quorsum1";
-/// The size of a record header: length, CRC and stamp.
+/// The size of a record header: length, CRC and tag.
 const HEAD: usize = 16;
 /// The size of a run header: first page and count.
 const RUN: usize = 12;
-/// The most checksums per record. A larger commit is split; only its last record has a stamp.
+/// The most checksums per record. A larger commit is split; only its last record has a tag.
 const SUMS_MAX: usize = 1 << 14;
 /// The size of the largest record, in which every checksum is a separate run.
 const RECORD_BYTES_MAX: usize = HEAD + SUMS_MAX * (RUN + 4);
@@ -49,23 +49,23 @@ pub(super) type PageSums = Vec<(PageId, u32)>;
 
 /// Identifies the database state that a record of checksums belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp(u64);
+pub(super) struct Tag(u64);
 
-impl Stamp {
+impl Tag {
     /// Marks a record that the next record continues.
     const NONE: Self = Self(0);
 
-    /// Computes the stamp of a state. `root_sum` is the root checksum in its meta page, or 0.
+    /// Computes the tag of a state. `root_sum` is the root checksum in its meta page, or 0.
     pub(super) fn new(meta: &Meta, root_sum: u32) -> Self {
         Self((meta.digest() ^ u64::from(root_sum)).max(1))
     }
 }
 
-/// Reads the checksums of the state with `stamp`, whose high-water mark is `end`. Returns `None` if
+/// Reads the checksums of the state with `tag`, whose high-water mark is `end`. Returns `None` if
 /// the file lacks that state or is unreadable; the database can be opened without it.
-pub(super) fn read(disk: &dyn Disk, path: &Path, stamp: Stamp, end: u64) -> Option<Sums> {
+pub(super) fn read(disk: &dyn Disk, path: &Path, tag: Tag, end: u64) -> Option<Sums> {
     let file = disk.open(path, Open::Read).ok()?;
-    let upto = find(&*file, stamp).ok()??;
+    let upto = find(&*file, tag).ok()??;
     let (mut records, sums) = (Records::new(&*file).ok()?, Sums::default());
     while records.offset < upto {
         records.advance().ok()??;
@@ -100,16 +100,16 @@ impl Journal {
 
     /// Recreates the file with the checksums of a state whose high-water mark is `end`. If that
     /// fails, the next commit retries.
-    pub(super) fn start(&mut self, stamp: Stamp, end: u64, sums: &Sums) {
-        self.file = self.begin(stamp, end, sums).ok();
+    pub(super) fn start(&mut self, tag: Tag, end: u64, sums: &Sums) {
+        self.file = self.begin(tag, end, sums).ok();
     }
 
     /// Appends the page checksums of the commit from state `before` to state `after`. `sums` and
     /// the high-water mark `end` describe `before`, in case the file has to be recreated.
     pub(super) fn append(
         &mut self,
-        (before, end, sums): (Stamp, u64, &Sums),
-        after: Stamp,
+        (before, end, sums): (Tag, u64, &Sums),
+        after: Tag,
         pages: &[(PageId, u32)],
     ) {
         if self.pause > 0 {
@@ -124,7 +124,7 @@ impl Journal {
             let mut rest = pages;
             loop {
                 let (part, next) = rest.split_at(rest.len().min(SUMS_MAX));
-                let bytes = record(if next.is_empty() { after } else { Stamp::NONE }, part);
+                let bytes = record(if next.is_empty() { after } else { Tag::NONE }, part);
                 file.write_all_at(&bytes, self.len)?;
                 self.len += bytes.len() as u64;
                 if next.is_empty() {
@@ -143,10 +143,10 @@ impl Journal {
     }
 
     /// Writes all checksums to a temporary file and renames it over the old file.
-    fn begin(&mut self, stamp: Stamp, end: u64, sums: &Sums) -> io::Result<Arc<dyn File>> {
+    fn begin(&mut self, tag: Tag, end: u64, sums: &Sums) -> io::Result<Arc<dyn File>> {
         let new = with_suffix(&self.path, ".tmp");
         let file = self.disk.open(&new, Open::Truncate)?;
-        let written = write_all(&*file, stamp, end, sums).and_then(|len| {
+        let written = write_all(&*file, tag, end, sums).and_then(|len| {
             self.disk.rename(&new, &self.path)?;
             Ok(len)
         });
@@ -161,7 +161,7 @@ impl Journal {
 }
 
 /// Writes the checksums of all pages below `end` and returns the file length.
-fn write_all(file: &dyn File, stamp: Stamp, end: u64, sums: &Sums) -> io::Result<u64> {
+fn write_all(file: &dyn File, tag: Tag, end: u64, sums: &Sums) -> io::Result<u64> {
     file.write_all_at(&MAGIC, 0)?;
     let (mut len, mut first) = (MAGIC.len() as u64, 0);
     while first < end {
@@ -169,7 +169,7 @@ fn write_all(file: &dyn File, stamp: Stamp, end: u64, sums: &Sums) -> io::Result
         let part: PageSums =
             (first..).map(PageId).zip(sums.get(PageId(first), pages as usize)).collect();
         first += pages;
-        let bytes = record(if first == end { stamp } else { Stamp::NONE }, &part);
+        let bytes = record(if first == end { tag } else { Tag::NONE }, &part);
         file.write_all_at(&bytes, len)?;
         len += bytes.len() as u64;
     }
@@ -177,9 +177,9 @@ fn write_all(file: &dyn File, stamp: Stamp, end: u64, sums: &Sums) -> io::Result
 }
 
 /// Encodes one record. `pages` must be sorted by page number.
-fn record(stamp: Stamp, pages: &[(PageId, u32)]) -> Vec<u8> {
+fn record(tag: Tag, pages: &[(PageId, u32)]) -> Vec<u8> {
     let mut bytes = vec![0; HEAD];
-    bytes[8..HEAD].copy_from_slice(&stamp.0.to_le_bytes());
+    bytes[8..HEAD].copy_from_slice(&tag.0.to_le_bytes());
     for run in pages.chunk_by(|(one, _), (next, _)| one.0 + 1 == next.0) {
         bytes.extend_from_slice(&run[0].0.0.to_le_bytes());
         bytes.extend_from_slice(&(run.len() as u32).to_le_bytes());
@@ -192,12 +192,12 @@ fn record(stamp: Stamp, pages: &[(PageId, u32)]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the end offset of the last record with `stamp`.
-fn find(file: &dyn File, stamp: Stamp) -> io::Result<Option<u64>> {
+/// Returns the end offset of the last record with `tag`.
+fn find(file: &dyn File, tag: Tag) -> io::Result<Option<u64>> {
     let mut records = Records::new(file)?;
     let mut found = None;
     while let Some(at) = records.advance()? {
-        if at == stamp {
+        if at == tag {
             found = Some(records.offset);
         }
     }
@@ -225,8 +225,8 @@ impl<'a> Records<'a> {
         Ok(Self { file, len, offset: MAGIC.len() as u64, record: Vec::new() })
     }
 
-    /// Reads the next record and returns its stamp.
-    fn advance(&mut self) -> io::Result<Option<Stamp>> {
+    /// Reads the next record and returns its tag.
+    fn advance(&mut self) -> io::Result<Option<Tag>> {
         if self.offset + HEAD as u64 > self.len {
             return Ok(None);
         }
@@ -242,7 +242,7 @@ impl<'a> Records<'a> {
             return Ok(None);
         }
         self.offset += len as u64;
-        Ok(Some(Stamp(u64_at(&self.record, 8))))
+        Ok(Some(Tag(u64_at(&self.record, 8))))
     }
 
     /// Calls `f` with the first page and the checksums of each run in the current record.

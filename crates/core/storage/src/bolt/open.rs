@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::db::Options;
 use super::error::Error;
 use super::freelist::Free;
-use super::journal::{self, Stamp};
+use super::journal::{self, Tag};
 use super::meta::{self, Meta, PAGE_SIZE_MAX, PAGE_SIZE_MIN, Txid};
 use super::page::{Builder, FIRST, Kind, PageId};
 use super::pager::Pager;
@@ -37,8 +37,8 @@ pub(super) fn check_length(meta: &Meta, path: &Path, len: u64) -> Result<(), Err
 /// The page checksums that an earlier process stored for a state.
 pub(super) struct Known {
     pub(super) sums: Sums,
-    /// The stamp under which the checksum file stores `sums`.
-    pub(super) stamp: Stamp,
+    /// The tag under which the checksum file stores `sums`.
+    pub(super) tag: Tag,
 }
 
 /// Looks for the checksums of the chosen state in the file at `path`.
@@ -50,8 +50,8 @@ pub(super) fn known_sums(
 ) -> Result<Option<Known>, Error> {
     let meta = &chosen.meta;
     let read = |root_sum| {
-        let stamp = Stamp::new(meta, root_sum);
-        journal::read(disk, path, stamp, meta.high_water).map(|sums| Known { sums, stamp })
+        let tag = Tag::new(meta, root_sum);
+        journal::read(disk, path, tag, meta.high_water).map(|sums| Known { sums, tag })
     };
     let mut page = vec![0; pager.page_size];
     pager.read(&mut page, PageId(chosen.slot).offset(pager.page_size))?;
@@ -65,9 +65,9 @@ pub(super) fn known_sums(
     {
         return Ok(Some(known));
     }
-    // Earlier releases wrote stamps without a root checksum, which another database's meta page may
-    // match by chance. The root page distinguishes them, because it holds the term and index of the
-    // last entry. A single flipped bit counts as damage, which the tree walk reports.
+    // A stored tag may lack the root checksum, and another database's meta page may then match it
+    // by chance. The root page distinguishes them, because it holds the term and index of the last
+    // entry. A single flipped bit counts as damage, which the tree walk reports.
     Ok(read(0).filter(|known| {
         let expected = known.sums.get(meta.root, 1)[0];
         expected == actual || wrong_byte(page.len(), expected ^ actual).is_some()

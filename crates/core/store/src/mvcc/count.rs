@@ -124,7 +124,7 @@ mod tests {
     use super::super::index::Progress;
     use super::super::revision::RevKey;
     use super::super::run::{Change, Row, Run};
-    use super::super::stamp::Payload;
+    use super::super::sized_rev::Payload;
     use super::*;
 
     /// The number of distinct keys: enough for several groups, which are small in tests.

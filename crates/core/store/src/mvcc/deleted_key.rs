@@ -5,7 +5,7 @@ use base::Revision;
 
 use super::key_index::Found;
 use super::revision::RevKey;
-use super::stamp::Payload;
+use super::sized_rev::Payload;
 
 /// The revisions of a deleted key that has at most one put.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

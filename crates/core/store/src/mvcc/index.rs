@@ -27,7 +27,7 @@ use super::key_index::{Found, KeyIndex, Retained};
 use super::merge::Merger;
 use super::revision::RevKey;
 use super::run::Run;
-use super::stamp::Payload;
+use super::sized_rev::Payload;
 use crate::index_build::Join;
 use crate::sync::RwLock;
 

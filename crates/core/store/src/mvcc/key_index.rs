@@ -19,7 +19,7 @@ use base::Revision;
 use super::deleted_key::DeletedKey;
 use super::revision::RevKey;
 use super::row::Parts;
-use super::stamp::{Payload, Stamp};
+use super::sized_rev::{Payload, SizedRev};
 
 /// The index's information about one version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,7 +110,7 @@ struct Generation {
     create: Creation,
     /// The key's version after the last revision in `revs`. A delete also increments it.
     version: i64,
-    revs: Vec<Stamp>,
+    revs: Vec<SizedRev>,
 }
 
 /// The revision of a key that a compaction retains.
@@ -128,7 +128,7 @@ impl Generation {
             // Grow by a quarter instead of doubling, because the index may hold millions of these.
             self.revs.reserve_exact(self.revs.len() / 4 + 1);
         }
-        self.revs.push(Stamp::new(at, payload));
+        self.revs.push(SizedRev::new(at, payload));
         self.version += 1;
     }
 
@@ -155,13 +155,13 @@ impl Generation {
 
     /// Describes the put at a position in `revs`.
     fn put_at(&self, position: usize) -> Found {
-        let (stamp, after) = (self.revs[position], (self.revs.len() - 1 - position) as i64);
+        let (rev, after) = (self.revs[position], (self.revs.len() - 1 - position) as i64);
         Found {
-            modified: stamp.at(),
+            modified: rev.at(),
             create: self.create.revision(),
             version: self.version - after,
             is_leased: self.create.is_leased(),
-            payload: stamp.payload(),
+            payload: rev.payload(),
         }
     }
 }
@@ -179,7 +179,7 @@ impl KeyIndex {
             (Ok(sub), Ok(version)) => Self::One { main: at.main.0, create, version, sub, payload },
             _ => Self::Many(Box::new(Generations {
                 closed: Vec::new(),
-                open: Generation { create, version, revs: vec![Stamp::new(at, payload)] },
+                open: Generation { create, version, revs: vec![SizedRev::new(at, payload)] },
             })),
         }
     }
@@ -189,7 +189,7 @@ impl KeyIndex {
         if let Some(deleted) = DeletedKey::without_put(at) {
             return Self::Deleted(deleted);
         }
-        let revs = vec![Stamp::new(at, Payload::default())];
+        let revs = vec![SizedRev::new(at, Payload::default())];
         Self::Many(Box::new(Generations {
             closed: vec![Generation { create: Creation::at(at.main), version: 1, revs }],
             ..Generations::default()
@@ -266,7 +266,7 @@ impl KeyIndex {
             Self::One { .. } | Self::Deleted(_) => 0,
             Self::Many(many) => {
                 let revs =
-                    |generation: &Generation| generation.revs.capacity() * size_of::<Stamp>();
+                    |generation: &Generation| generation.revs.capacity() * size_of::<SizedRev>();
                 size_of::<Generations>()
                     + many.closed.capacity() * size_of::<Generation>()
                     + many.closed.iter().map(revs).sum::<usize>()
@@ -279,7 +279,7 @@ impl KeyIndex {
         if let Self::One { main, create, version, sub, payload } = *self {
             let at = RevKey::new(Revision(main), i64::from(sub));
             let mut revs = Vec::with_capacity(2);
-            revs.push(Stamp::new(at, payload));
+            revs.push(SizedRev::new(at, payload));
             let open = Generation { create, version: i64::from(version), revs };
             *self = Self::Many(Box::new(Generations { closed: Vec::new(), open }));
         } else if let Self::Deleted(deleted) = *self {
@@ -316,7 +316,7 @@ impl KeyIndex {
         let known = self.get(at.main).map(|found| found.known_bytes(key));
         let payload = Payload::of(known.and_then(|known| row_bytes.checked_sub(known)));
         if let Some(newest) = self.many().open.revs.last_mut() {
-            *newest = Stamp::new(at, payload);
+            *newest = SizedRev::new(at, payload);
         }
     }
 

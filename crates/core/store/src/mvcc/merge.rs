@@ -8,7 +8,7 @@ use super::index::IndexSize;
 use super::key_index::KeyIndex;
 use super::row::Parts;
 use super::run::{Change, Row, Sorted, head_of};
-use super::stamp::Payload;
+use super::sized_rev::Payload;
 
 /// The most rows merged into a chunk at once, which bounds the memory for decoded rows.
 pub(super) const ROWS_MAX: usize = 512;

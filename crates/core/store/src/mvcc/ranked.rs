@@ -123,7 +123,7 @@ mod tests {
 
     use super::super::index::{Progress, visit, visit_once};
     use super::super::revision::RevKey;
-    use super::super::stamp::Payload;
+    use super::super::sized_rev::Payload;
     use super::*;
 
     fn bound(totals: Totals) -> Option<i64> {

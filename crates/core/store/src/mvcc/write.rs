@@ -22,7 +22,7 @@ use super::index::{self, End};
 use super::key_index::Found;
 use super::revision::RevKey;
 use super::row::{self, Parts};
-use super::stamp::Payload;
+use super::sized_rev::Payload;
 use super::txn::{self, Path, TxnError, header, response};
 use super::view::{Change, View};
 use crate::backend::{Memtable, Row};

@@ -93,7 +93,7 @@ fn flip_every_page(disk: &SimDisk, newest: &Model, previous: &Model) {
                     let rows = dump(&database.view()).unwrap();
                     let is_older = database.damaged_meta().is_some() && rows == *previous;
                     assert!(rows == *newest || is_older, "byte {at} of page {page}");
-                    assert!(is_older || database.stamp.is_some(), "the checksums were discarded");
+                    assert!(is_older || database.tag.is_some(), "the checksums were discarded");
                 }
             }
         }
@@ -160,7 +160,7 @@ fn another_database_with_an_equal_meta_page_is_not_refused() {
     assert_eq!(value_of(&ours).unwrap(), "3");
 }
 
-/// Writes the checksums as earlier releases did: the stamp is the digest of the meta page alone.
+/// Writes the checksums as earlier releases did: the tag is the digest of the meta page alone.
 fn write_earlier_sums(disk: &SimDisk) {
     let meta = *open(disk, 4096).unwrap().view().meta();
     let mut record = [meta.digest().to_le_bytes(), meta.root.0.to_le_bytes()].concat();

@@ -26,7 +26,7 @@ use crate::progress::ProgressState;
 /// What the leader knows about the entries that are only on disk.
 #[derive(Debug, Clone, Default)]
 #[cfg_attr(feature = "search", derive(Hash))]
-pub(crate) struct Archive {
+pub(crate) struct OldEntries {
     /// The floor, and then the first entry of each later term. Empty if no entries are kept.
     pub(crate) starts: Vec<Position>,
     /// The members for which a read is outstanding.
@@ -35,7 +35,7 @@ pub(crate) struct Archive {
     pub(crate) wanted: Vec<(MemberId, LogIndex, usize)>,
 }
 
-impl Archive {
+impl OldEntries {
     /// Gives up the entries on disk. A member that needs them gets a snapshot.
     pub(crate) fn clear(&mut self) {
         self.starts.clear();
@@ -50,20 +50,20 @@ impl Raft {
         let floor = floor.map(|floor| floor.max(self.floor()));
         let mut starts = Vec::new();
         if let Some(floor) = floor.filter(|floor| *floor < at && self.role == Role::Leader) {
-            let older = self.archive.starts.iter().map(|start| start.index);
+            let older = self.old_entries.starts.iter().map(|start| start.index);
             let later = older.chain((self.log.base().index.0..=at.0).map(LogIndex));
             let indexes = [floor].into_iter().chain(later.filter(|index| *index > floor));
             let position = |index| Some(Position { index, term: self.sendable_term(index)? });
             starts.extend(indexes.filter_map(position));
             starts.dedup_by_key(|start| start.term);
         }
-        self.archive.starts = starts;
+        self.old_entries.starts = starts;
         self.log.compact(at);
     }
 
     /// The index after which all entries can be sent.
     pub fn floor(&self) -> LogIndex {
-        self.archive.starts.first().unwrap_or(&self.log.base()).index
+        self.old_entries.starts.first().unwrap_or(&self.log.base()).index
     }
 
     /// The term of an entry at or after the floor.
@@ -71,39 +71,39 @@ impl Raft {
         if at >= self.log.base().index {
             return self.log.term(at);
         }
-        self.archive.starts.iter().rfind(|start| start.index <= at).map(|start| start.term)
+        self.old_entries.starts.iter().rfind(|start| start.index <= at).map(|start| start.term)
     }
 
     /// Asks for the next entries of a member, if it can take them.
-    pub(crate) fn want_archived(&mut self, to: MemberId) {
+    pub(crate) fn want_old_entries(&mut self, to: MemberId) {
         if let Some(progress) = self.tracker.progress(to)
             && progress.state == ProgressState::Replicate
             && progress.takes_entries()
             && progress.inflights.free_bytes() >= inflights::BYTES_MAX / 4
-            && self.archive.reading.insert(to)
+            && self.old_entries.reading.insert(to)
         {
             let messages = self.config.inflight_messages_max - progress.inflights.count();
             let each = usize::try_from(self.config.message_bytes_max).unwrap_or(usize::MAX);
             let bytes = progress.inflights.free_bytes().min(messages.saturating_mul(each));
-            self.archive.wanted.push((to, progress.next, bytes));
+            self.old_entries.wanted.push((to, progress.next, bytes));
         }
     }
 
     /// Takes a request to read for a member: the first index, and the [`crate::queued_bytes`]
-    /// at which to stop. Answer it with [`Self::send_archived`].
-    pub fn take_archive_read(&mut self) -> Option<(MemberId, LogIndex, usize)> {
-        self.archive.wanted.pop()
+    /// at which to stop. Answer it with [`Self::send_old_entries`].
+    pub fn take_old_entries_read(&mut self) -> Option<(MemberId, LogIndex, usize)> {
+        self.old_entries.wanted.pop()
     }
 
     /// Sends the entries that were read from `first` on. If the read has failed, logs the reason
     /// and returns false. The member then gets a snapshot.
-    pub fn send_archived(
+    pub fn send_old_entries(
         &mut self,
         to: MemberId,
         first: LogIndex,
         read: Result<&[Entry], &str>,
     ) -> bool {
-        self.archive.reading.remove(&to);
+        self.old_entries.reading.remove(&to);
         if self.role != Role::Leader {
             return true;
         }

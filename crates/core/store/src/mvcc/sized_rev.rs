@@ -23,14 +23,14 @@ impl Payload {
 /// A [`RevKey`] and a [`Payload`]. The payload takes the unused half of the sub revision, because
 /// an index holds millions of these.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct SizedRev {
     pub(super) main: Revision,
     /// The sub revision in the upper 32 bits and the payload in the lower. A larger sub revision,
     /// which only a file can contain, is stored as its negative complement, without a payload.
     packed: i64,
 }
 
-impl Stamp {
+impl SizedRev {
     pub(super) fn new(at: RevKey, payload: Payload) -> Self {
         let fits = i32::try_from(at.sub).is_ok();
         let packed = if fits { at.sub << 32 | i64::from(payload.0) } else { !at.sub };
@@ -52,13 +52,13 @@ mod tests {
 
     #[test]
     fn every_sub_revision_survives_and_small_ones_keep_the_payload() {
-        assert_eq!(size_of::<Stamp>(), size_of::<RevKey>());
+        assert_eq!(size_of::<SizedRev>(), size_of::<RevKey>());
         for sub in [0, 1, (1 << 31) - 1, 1 << 31, 1 << 32, i64::MAX / 2] {
             for payload in [Payload(0), Payload(u32::MAX - 1), Payload::UNKNOWN] {
                 let at = RevKey::new(Revision(7), sub);
-                let stamp = Stamp::new(at, payload);
+                let rev = SizedRev::new(at, payload);
                 let expected = if sub < 1 << 31 { payload } else { Payload::UNKNOWN };
-                assert_eq!((stamp.at(), stamp.payload()), (at, expected));
+                assert_eq!((rev.at(), rev.payload()), (at, expected));
             }
         }
     }
