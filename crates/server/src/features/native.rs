@@ -45,7 +45,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long requests wait for other members that are starting at the same time.
 const START_MAX: Duration = Duration::from_secs(5);
-/// How many times, and at what interval, to check whether a new mark has become visible.
+/// How many times a member looks for the mark of the v2 API after proposing it: first in its own
+/// view, every `VIEW_INTERVAL`, and then in the answers of the other members.
 const VIEWS_MAX: usize = 100;
 const VIEW_INTERVAL: Duration = Duration::from_millis(10);
 

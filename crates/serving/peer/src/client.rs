@@ -274,8 +274,9 @@ impl Client {
         Ok(self.get(url, JOIN_STATUS_PATH, within).await?.body)
     }
 
-    /// Whether the member at `url` says that `member` was removed from `cluster`. The request for a
-    /// stream names no recipient, so any other answer is a refusal too.
+    /// Whether the member at `url` says that `member` was removed from `cluster`. This asks for a
+    /// stream as `member`, which a removed member is denied with status 410. The request names no
+    /// recipient, so it is denied in any other case too, and never replaces a real stream.
     pub async fn is_removed(
         &self,
         url: &Url,

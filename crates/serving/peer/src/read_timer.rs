@@ -34,7 +34,8 @@ impl ReadTimer {
 
     /// Records the end of a wait.
     pub(crate) fn wait_ended(&mut self, has_data: bool, now: Instant) {
-        // Two waits are longer than the interval of link heartbeats, a third of the timeout.
+        // A wait that took twice its time reveals a pause. The stream then gets two more waits,
+        // which is enough for a heartbeat: the sender writes one every third of the timeout.
         let two_waits = self.timeout / WAITS_PER_TIMEOUT * 2;
         if now >= self.last_wait_ended + two_waits {
             self.data_is_old_until = now + OLD_DATA_PERIOD;

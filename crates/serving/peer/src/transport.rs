@@ -219,8 +219,9 @@ impl Transport {
         }
     }
 
-    /// Ends each stream after its queued messages, so that its reader dials again and
-    /// sees the new [`Handler::history`]. Meanwhile, messages go in requests, which show it too.
+    /// Shows a changed [`Handler::history`] to the other members, who see it only when a stream
+    /// opens. Each stream ends after its queued messages, and the member that reads it dials again.
+    /// Until then, messages travel as single requests, which carry the history too.
     pub fn renew_streams(&self) {
         self.0.core.renew_streams();
     }
