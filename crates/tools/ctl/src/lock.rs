@@ -8,12 +8,11 @@
 
 mod family;
 mod guard;
-mod patience;
 mod program;
-mod stop;
 
 use std::time::Duration;
 
+use base::go;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
@@ -22,7 +21,6 @@ use proto::etcdserverpb::request_op::Request;
 use tokio::time::timeout;
 
 use self::guard::Leftovers;
-use self::patience::Patience;
 use super::global;
 use super::print::Output;
 use super::session::{Interrupts, Session, TTL_DEFAULT, create_revision, fail, operation};
@@ -33,6 +31,14 @@ const STOP_ON_LOSS: Flag =
 const TTL: Flag =
     Flag::int("ttl", "Seconds until the lock is freed if this process dies; 30 with a program")
         .or("10");
+const WAIT: Flag = Flag::duration(
+    "wait",
+    "0",
+    "Give up after this time behind another holder; 0 gives up at once",
+);
+/// The default is `EX_TEMPFAIL`, which no other failure of `ctl` has.
+const CONFLICT_EXIT_CODE: Flag =
+    Flag::int("conflict-exit-code", "Exit code when --wait gives up").or("75");
 /// The default TTL with a program, which an outage of up to 40 % of it does not stop.
 const PROGRAM_TTL_SECONDS: i64 = 30;
 
@@ -57,7 +63,7 @@ pub(crate) static LOCK: Command = Command {
            With --wait, --command-timeout limits each step that waits only for the cluster.",
     example: "{tool} lock migration -- ./migrate.sh --all",
     group: Group::Concurrency,
-    flags: &[TTL, STOP_ON_LOSS, patience::WAIT, patience::CONFLICT_EXIT_CODE, guard::FLAG],
+    flags: &[TTL, STOP_ON_LOSS, WAIT, CONFLICT_EXIT_CODE, guard::FLAG],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -170,4 +176,48 @@ async fn acquire(session: &Session, patience: &Patience) -> Outcome<Option<Held>
     }
     patience.bound(session.renewed(EXPIRED_IN_QUEUE)).await?;
     Ok(Some(held))
+}
+
+/// The limits after which the command gives up: `--wait` for another holder, and then also
+/// `--command-timeout` for the cluster.
+struct Patience {
+    /// The longest wait behind another holder. Without it, nothing is limited.
+    wait: Option<Duration>,
+    command_timeout: Duration,
+    code: u8,
+}
+
+impl Patience {
+    fn new(call: &Call, command_timeout: Duration) -> Outcome<Patience> {
+        let wait = call.values.changed(WAIT.name).then(|| call.values.duration(WAIT.name));
+        if wait.is_none() && call.values.changed(CONFLICT_EXIT_CODE.name) {
+            return Err(bad_args("--conflict-exit-code needs --wait; add --wait 0 not to wait"));
+        }
+        let code = u8::try_from(call.values.int(CONFLICT_EXIT_CODE.name))
+            .map_err(|_| bad_args("--conflict-exit-code is no exit code; choose 0 to 255"))?;
+        Ok(Patience { wait, command_timeout, code })
+    }
+
+    /// Runs a step that waits only for the cluster.
+    async fn bound<T>(&self, step: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+        if self.wait.is_none() {
+            return step.await;
+        }
+        timeout(self.command_timeout, step).await.unwrap_or_else(|_| {
+            let limit = go::format_duration(self.command_timeout);
+            let reason = format!(
+                "the cluster has not answered in {limit}; check --endpoints, or raise \
+                 --command-timeout"
+            );
+            Err(Failure::new(failure::BAD_CONNECTION, reason))
+        })
+    }
+
+    /// The result of giving up. With code 0 it is silent, because cron mails all output.
+    fn conflict(&self) -> Outcome {
+        match self.code {
+            0 => Ok(()),
+            code => Err(Failure::new(code, "the lock is taken; try again later, or raise --wait")),
+        }
+    }
 }

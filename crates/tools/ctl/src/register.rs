@@ -7,8 +7,8 @@
 //!          └── revoke the lease ◄───────────── the check fails ──────┘
 //! ```
 //!
-//! *Invariants.* The key is only ever removed with its lease. So a put that arrives late cannot list
-//! it again, and a process that has taken over the key keeps it.
+//! *Invariants.* The key is only ever removed with its lease. So a put that arrives late cannot
+//! list it again, and a process that has taken over the key keeps it.
 //!
 //! *Absent.* A deadline for the renewals. A lease can outlast an outage of the cluster, and
 //! replacing it would briefly remove every instance of a service.

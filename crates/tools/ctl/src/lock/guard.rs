@@ -33,7 +33,6 @@ use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep_until};
 
 use super::family::{Family, adopt_orphans, signal_each};
-use super::stop::{self, Reached};
 use super::{STOP_ON_LOSS, program};
 
 /// How long the processes that the program leaves behind may run before they get SIGTERM.
@@ -42,6 +41,8 @@ const LEFTOVER_GRACE: Duration = Duration::from_secs(10);
 const INTERRUPTED_GRACE: Duration = Duration::from_secs(1);
 /// How much later they get SIGKILL.
 const LEFTOVER_CLEANUP: Duration = Duration::from_secs(60);
+/// The signals within this time are one stop. `timeout` and systemd signal `ctl` before the rest.
+const STOP_DURATION: Duration = Duration::from_millis(500);
 
 const TERMINATING: &str = "Warning: the program has left processes behind. Stopping them; \
                            let the program wait for those that must finish.";
@@ -139,7 +140,7 @@ pub(super) async fn run(words: &[Arg], mut leftovers: Leftovers) -> Outcome {
     let child = child::command(words).stdin(Stdio::null()).spawn();
     let id = Pid::from_child(&child.map_err(|error| fail(start_reason(name, &error)))?);
     // It starts after the program, so that it reports no signal that came too early for that.
-    let witness = stop::start_witness();
+    let witness = start_witness();
     // Escape the signals for the terminal's job. This fails only for the leader of a group.
     let _ = setsid();
     let mut family = Family::new(Some(id), witness.as_ref().map(Pid::from_child));
@@ -159,7 +160,7 @@ pub(super) async fn run(words: &[Arg], mut leftovers: Leftovers) -> Outcome {
         if stop.is_none() && (reached.ctl || reached.witness || reached.guard) {
             let mut outsiders = family.members();
             outsiders.retain(|id| platform::process_group(*id) != group);
-            stop = Some((Instant::now() + stop::DURATION, outsiders));
+            stop = Some((Instant::now() + STOP_DURATION, outsiders));
         }
         let cleanup = if is_terminating { LEFTOVER_CLEANUP } else { Duration::ZERO };
         let stop_ends = stop.as_ref().map(|(end, _)| *end);
@@ -208,4 +209,35 @@ async fn until(moment: Option<Instant>) {
         Some(moment) => sleep_until(moment).await,
         None => std::future::pending().await,
     }
+}
+
+/// The processes that one stop has reached. They show which a SIGTERM has missed, so that each gets
+/// it once.
+///
+/// ```text
+///  it has reached                       so it was sent to     the guard sends it to
+///  ctl                                  ctl alone             all
+///  ctl and the guard                    ctl and its children  all
+///  ctl and the witness                  the process group     those outside the group
+///  ctl, the witness and the guard       every process         nobody
+/// ```
+///
+/// The witness is an idle `cat` with the same parent and process group as the program. It is not
+/// this binary, because a signal to all processes of that name does not reach the program.
+///
+/// *Invariants.* Without evidence from the witness, the signal is passed on.
+///
+/// *Absent.* A new witness after the first signal. The guard has left the session by then, and
+/// cannot start a process in the group. So a later stop is always passed on.
+#[derive(Default)]
+struct Reached {
+    ctl: bool,
+    witness: bool,
+    guard: bool,
+}
+
+/// Starts the witness, which exits when the result is dropped. An image may have no `cat`.
+fn start_witness() -> Option<Child> {
+    let mut command = Command::new("cat");
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
 }

@@ -20,7 +20,6 @@
 
 mod apply;
 mod copy;
-mod destination;
 mod identity;
 mod map;
 
@@ -33,11 +32,11 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::{Flag, Kind};
 use proto::Rejected;
-use rpc::Watch;
+use rpc::{TlsOptions, Watch};
 use tonic::Code;
 
 use super::client::{Client, RequestError};
-use super::global::{self, Settings};
+use super::global::{self, Credentials, Settings};
 use super::hint;
 use super::print::print;
 use identity::Seen;
@@ -92,7 +91,7 @@ pub(crate) static MAKE_MIRROR: Command = Command {
 async fn run(call: &mut Call) -> Outcome {
     let [endpoint] = call.exactly("make-mirror takes one destination argument")?;
     let endpoint = String::from_utf8_lossy(endpoint).into_owned();
-    let (credentials, tls) = destination::read(call, &endpoint)?;
+    let (credentials, tls) = destination_flags(call, &endpoint)?;
     let source = global::settings(call)?;
     let values = &call.values;
     let given = values.text("dest-prefix");
@@ -140,6 +139,30 @@ async fn run(call: &mut Call) -> Outcome {
         failure = mirror.run() => failure,
         never = print_count(&mirror.total) => match never {},
     })
+}
+
+/// Reads the flags for the connection to the destination, and the files that they name.
+fn destination_flags(call: &Call, endpoint: &str) -> Outcome<(Option<Credentials>, TlsOptions)> {
+    let values = &call.values;
+    let (user, password) = (values.text("dest-user"), values.text("dest-password"));
+    let credentials = global::login(user, password, "Destination Password: ")?;
+    global::warn_of_skipped_blocks(values, ["dest-cert", "dest-key", "dest-cacert"]);
+    let tls = TlsOptions {
+        cert: values.text("dest-cert").to_owned(),
+        key: values.text("dest-key").to_owned(),
+        cacert: values.text("dest-cacert").to_owned(),
+        server_name: String::new(),
+        insecure_transport: values.bool("dest-insecure-transport"),
+        insecure_skip_tls_verify: false,
+    };
+    if tls.cert.is_empty() != tls.key.is_empty() {
+        let (key, cert) = (&tls.key, &tls.cert);
+        let reason = format!("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]");
+        return Err(bad_args(reason));
+    }
+    // Broken files are reported before anything is sent to the source.
+    tls.dialer(&[endpoint.to_owned()]).map_err(bad_args)?;
+    Ok((credentials, tls))
 }
 
 async fn print_count(total: &Cell<i64>) -> Infallible {
