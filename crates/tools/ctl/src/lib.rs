@@ -127,6 +127,7 @@ static ROOT: Command = Command {
         &ABBREVIATIONS[1],
         &ABBREVIATIONS[2],
         &ABBREVIATIONS[3],
+        &ABBREVIATIONS[4],
         &OPTIONS,
         &COMPLETION,
         &HELP,
@@ -141,9 +142,10 @@ static COMPLETION: Command = Command { group: Group::Utility, ..completion::COMP
 static HELP: Command = Command { group: Group::Utility, ..tool::HELP };
 
 /// The abbreviations that etcdctl accepts, and that our own commands would make ambiguous.
-static ABBREVIATIONS: [Command; 4] = [
+static ABBREVIATIONS: [Command; 5] = [
     Command { name: "do", hidden: true, ..downgrade::DOWNGRADE },
     Command { name: "h", hidden: true, ..tool::HELP },
+    Command { name: "r", hidden: true, ..role::ROLE },
     Command { name: "t", hidden: true, ..txn::TXN },
     Command { name: "u", hidden: true, ..user::USER },
 ];
@@ -208,6 +210,7 @@ mod tests {
             ("lease --endpoints x li", "etcdctl lease list | --endpoints x"),
             ("compact 5", "etcdctl compaction | 5"),
             ("mem li --hex", "etcdctl member list | --hex"),
+            ("r li", "etcdctl r list | "),
             ("t -i", "etcdctl t | -i"),
             ("u li", "etcdctl u list | "),
             ("put get v", "etcdctl put | get v"),
