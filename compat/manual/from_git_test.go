@@ -23,7 +23,7 @@ func (s *terminal) prints(commands, text string) {
 func TestConfigurationAndAccessComeFromFiles(t *testing.T) {
 	harness.Parallel(t)
 	shell, _ := terminalAt(t, fixture.CheapBcrypt...)
-	shell.run("mkdir -p config/db; printf db-1 >config/db/url; printf fast >config/mode; echo a-long-one >bob.password")
+	shell.run("mkdir -p config/db; printf db-1 >config/db/url; printf fast >config/mode; echo a-long-one | tee root.password >bob.password")
 	shell.prints(page.Code(t, fromGit, "--atomic"), "create /app/db/url\n+ db-1\n")
 	shell.prints(page.Code(t, fromGit, "--if-mod-revision"), "revert /app/db/url\n")
 	shell.prints("quorate ctl get --prefix /app/", "/app/db/url\ndb-1\n/app/mode\nfast\n")

@@ -96,6 +96,6 @@ mod tests {
             }
             assert_eq!(Printer::default().value(key, value), HIDDEN.as_bytes());
         }
-        assert!(showing.value(b"/k", SECRET).starts_with(b"apiVersion: v1\nkind: Secret\n"));
+        assert!(showing.value(b"/k", SECRET).starts_with(b"apiVersion: v1\ndata: hunter2\n"));
     }
 }
