@@ -21,7 +21,7 @@ export async function bundle({ minify = true } = {}): Promise<Bundle> {
     bundle: true,
     splitting: true,
     format: "esm",
-    target: ["chrome123", "firefox124", "safari17.5"],
+    target: ["chrome140", "firefox133", "safari18.2"],
     minify,
     // Short lines keep the differences between two commits of the built files small.
     lineLimit: 500,

@@ -10,7 +10,7 @@ export const int: Decoder<number> = (json) => Number(json ?? 0);
 export const big: Decoder<bigint> = (json) => BigInt((json ?? 0) as string | number);
 export const bool: Decoder<boolean> = (json) => json === true;
 export const text: Decoder<string> = (json) => (typeof json === "string" ? json : "");
-export const bytes: Decoder<Uint8Array> = (json) => fromBase64(text(json));
+export const bytes: Decoder<Uint8Array> = (json) => Uint8Array.fromBase64(text(json));
 
 /** The first name is the default. */
 export function enumeration<const T extends string>(...names: [T, ...T[]]): Decoder<T> {
@@ -39,28 +39,7 @@ export function message<Fields extends Record<string, Decoder<unknown>>>(
 
 export function encode(request: object): string {
   return JSON.stringify(request, (_name, value: unknown) => {
-    if (value instanceof Uint8Array) return toBase64(value);
+    if (value instanceof Uint8Array) return value.toBase64();
     return typeof value === "bigint" ? value.toString() : value;
   });
-}
-
-export function fromBase64(encoded: string): Uint8Array {
-  // Newer browsers have a faster decoder, which matters for a snapshot.
-  const native = Uint8Array as { fromBase64?: (encoded: string) => Uint8Array };
-  if (native.fromBase64) return native.fromBase64(encoded);
-  const binary = atob(encoded);
-  const decoded = new Uint8Array(binary.length);
-  for (let i = 0; i < binary.length; i++) decoded[i] = binary.charCodeAt(i);
-  return decoded;
-}
-
-/** Engines limit the number of arguments in one call. */
-const MAX_ARGUMENTS = 8192;
-
-export function toBase64(data: Uint8Array): string {
-  let binary = "";
-  for (let i = 0; i < data.length; i += MAX_ARGUMENTS) {
-    binary += String.fromCharCode(...data.subarray(i, i + MAX_ARGUMENTS));
-  }
-  return btoa(binary);
 }

@@ -116,7 +116,7 @@ function wrapper(value: Wire | undefined, last: number): Fields | undefined {
 
 /** Base64, followed by a comment with the text if the bytes are text. */
 function bytes(value: Uint8Array): Item {
-  const base64 = btoa(Array.from(value, (byte) => String.fromCharCode(byte)).join(""));
+  const base64 = value.toBase64();
   const text = readableText(value);
   return text ? { literal: `${quote(base64)} # ${quote(text)}` } : base64;
 }

@@ -45,3 +45,10 @@ test("an error names the line and the cause", () => {
     assert.throws(() => parseExport(utf8(sample.replace(old, edited))), expected);
   }
 });
+
+test("malformed text is refused", () => {
+  const loneSurrogate = Buffer.from(`\ufeff# \ud800\n${sample}`, "utf16le");
+  for (const bytes of [Buffer.from(`# caf\xe9\n${sample}`, "latin1"), loneSurrogate]) {
+    assert.throws(() => parseExport(bytes), /not text/);
+  }
+});

@@ -4,8 +4,7 @@
 
 // The browser's own digests are missing on a member that serves plain HTTP.
 import { sha256 } from "@noble/hashes/sha2.js";
-import { fromBase64, toBase64 } from "../../api/decode.ts";
-import { asText, hexByte, utf8 } from "../../lib/bytes.ts";
+import { asText, utf8 } from "../../lib/bytes.ts";
 import { plural } from "../../lib/format.ts";
 import { type Key, showKey, toKey } from "../key.ts";
 
@@ -35,7 +34,7 @@ export class Summary {
   }
 
   checksum(): string {
-    return Array.from(this.digest.clone().digest(), hexByte).join("");
+    return this.digest.clone().digest().toHex();
   }
 
   /** Counts a key, and returns its line. */
@@ -58,7 +57,7 @@ export function header(prefix: Uint8Array, revision: number, isStale: boolean): 
 function field(name: string, bytes: Uint8Array): Fields {
   const text = asText(bytes);
   const isText = text !== undefined && !/[^\P{Cc}\t\n\r]/u.test(text);
-  return isText ? { [name]: text } : { [`${name}_base64`]: toBase64(bytes) };
+  return isText ? { [name]: text } : { [`${name}_base64`]: bytes.toBase64() };
 }
 
 function line(fields: Fields): string {
@@ -66,16 +65,17 @@ function line(fields: Fields): string {
   return `${JSON.stringify(fields).replace(/[^ -~]/g, escape)}\n`;
 }
 
-/** Editors and shells save a file in UTF-8 or UTF-16, with or without a byte order mark. */
+/** A browser's decoder takes no encoding from a byte order mark, so the first two bytes name it. */
+const ENCODINGS: Record<string, string> = {
+  fffe: "utf-16le",
+  "7b00": "utf-16le",
+  feff: "utf-16be",
+  "007b": "utf-16be",
+};
+
 function decodeText(bytes: Uint8Array): string {
-  const start = toKey(bytes.subarray(0, 2));
-  const encoding = ["\xff\xfe", "{\0"].includes(start)
-    ? "utf-16le"
-    : ["\xfe\xff", "\0{"].includes(start)
-      ? "utf-16be"
-      : "utf-8";
   try {
-    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+    return new TextDecoder(ENCODINGS[bytes.subarray(0, 2).toHex()], { fatal: true }).decode(bytes);
   } catch {
     throw new Error("The file is not text. Choose a file that an export has written.");
   }
@@ -97,7 +97,7 @@ function bytesOf(fields: Fields, name: string): Uint8Array {
     throw new Error(`expected one string "${name}" or "${name}_base64"`);
   }
   try {
-    return fromBase64(encoded);
+    return Uint8Array.fromBase64(encoded);
   } catch {
     throw new Error(`"${name}_base64" is not valid base64`);
   }
