@@ -1,4 +1,4 @@
-import{o as c,p,r as l}from"./chunk-2.js";var d=64,h=/^[A-Za-z_/][\w./@+=-]*(?:[: ][\w./@+=-]+)*$/,E=/^(?:true|false|null|yes|no|on|off|y|n)$/i;function a(n){return n.length<1e3&&h.test(n)&&!E.test(n)?n:JSON.stringify(n).replace(p,l)}function y(n){return n.includes(`
+import{q as c,r as p,t as l}from"./chunk-2.js";var d=64,h=/^[A-Za-z_/][\w./@+=-]*(?:[: ][\w./@+=-]+)*$/,E=/^(?:true|false|null|yes|no|on|off|y|n)$/i;function a(n){return n.length<1e3&&h.test(n)&&!E.test(n)?n:JSON.stringify(n).replace(p,l)}function y(n){return n.includes(`
 `)&&/^\S/.test(n)&&/\S\n?$/.test(n)&&!c.test(n)}function g(n,t,e,i){let s=t.endsWith(":"),r=o=>{i.push(s?`${t} ${o}`:t+o)};if(typeof n=="string"){if(!y(n)||t==="")return r(a(n));r(n.endsWith(`
 `)?"|":"|-");for(let o of n.replace(/\n$/,"").split(`
 `))i.push(o&&e+o);return}if("literal"in n)return r(n.literal);let f="list"in n?n.list.map(o=>["- ",o]):n.map.map(([o,u])=>[`${a(o)}:`,u]);if(f.length===0)return r("list"in n?"[]":"{}");s&&i.push(t),f.forEach(([o,u],m)=>{g(u,(m===0&&!s?t:e)+o,`${e}  `,i)})}function w(n){let t=[];return g(n,"","",t),t.join(`

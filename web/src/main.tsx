@@ -6,12 +6,15 @@ import { render } from "preact";
 import { App } from "./app/app.tsx";
 import { restoreTheme } from "./app/theme.tsx";
 import { startRouter } from "./lib/router.ts";
-import { hasSecret, takeSecret } from "./lib/session.ts";
+import { renewSession, takeSecret } from "./lib/session.ts";
 import { startShortcuts } from "./lib/shortcuts.ts";
 
-const secret = takeSecret();
+const secret = takeSecret(location.hash, "");
 // Pasting a new link into an open tab changes only the fragment, which loads nothing by itself.
-addEventListener("hashchange", () => hasSecret() && location.reload());
+addEventListener("hashchange", ({ newURL, oldURL }) => {
+  const pasted = takeSecret(new URL(newURL).hash, new URL(oldURL).hash);
+  if (pasted !== undefined) renewSession(pasted);
+});
 restoreTheme();
 startRouter();
 startShortcuts();

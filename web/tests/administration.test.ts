@@ -4,7 +4,14 @@ import type { Page, Route } from "playwright-core";
 import { ask, button, confirm, confirmOutdated } from "./harness/dialogs.ts";
 import { downloadSnapshot, picture, runCommands } from "./harness/dialogs.ts";
 import { addUser, base64, browserTest, checkAccessibility, go, logIn } from "./harness/index.ts";
-import { passwordOf, prefixRange, shared, waitForText, type Api } from "./harness/index.ts";
+import {
+  addRole,
+  passwordOf,
+  prefixRange,
+  shared,
+  waitForText,
+  type Api,
+} from "./harness/index.ts";
 
 async function typePassword(page: Page, password: string) {
   await page.getByLabel("New password").fill(password);
@@ -115,6 +122,10 @@ async function maintain(page: Page, api: Api) {
   await confirm(page, "Disarm");
   await banner.waitFor({ state: "detached" });
   await api.put("a", "accepted again");
+  const report = page.getByText("Disarmed 2 alarms");
+  await report.waitFor();
+  await raise(7);
+  await report.waitFor({ state: "detached" });
 }
 
 for (const product of ["quorate", "etcd"] as const) {
@@ -173,4 +184,33 @@ browserTest("a form does not submit passwords that differ", async ({ open }) => 
   await page.keyboard.type("x");
   await page.locator("dialog input:invalid").waitFor();
   await checkAccessibility(page);
+});
+
+browserTest("widening a permission never takes its right away", async ({ open }) => {
+  const { cluster, site } = await shared.quorate();
+  await addRole(cluster.api, "t-wide", [
+    ["READ", { key: base64("/wide/") }],
+    ["READ", prefixRange("/wide/")],
+  ]);
+  const page = await open(site, "#/access?role=t-wide");
+  const sent: string[] = [];
+  page.on("request", (request) => sent.push(request.url()));
+  const change = async (right: string) => {
+    await page.locator(".subject li", { hasText: "prefix" }).getByText("Change…").click();
+    await page.getByLabel("Right").selectOption(right);
+  };
+  await change("READWRITE");
+  await confirm(page, "Grant permission");
+  assert.ok(!sent.some((url) => url.endsWith("role/revoke")));
+  await change("READ");
+  await waitForText(page, ["This replaces: Read, write prefix /wide/ Another permission"]);
+});
+
+browserTest("the command for a snapshot names a member that answers", async ({ open, start }) => {
+  const cluster = await start({ size: 2 });
+  const site = await cluster.startConsole();
+  await cluster.member(0).program.kill();
+  const page = await open(site, "#/maintenance");
+  await ask(page, "Download…");
+  await waitForText(page, [`ETCDCTL_ENDPOINTS=${cluster.member(1).url} etcdctl snapshot`]);
 });

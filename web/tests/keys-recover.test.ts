@@ -127,6 +127,8 @@ async function undoDeletion(page: Page, { api }: Cluster) {
   await waitForText(page, ["6 deleted", "was compacted"]);
   await picture(page, "keys-prefix-history");
   await undo(page, "6 deleted");
+  await waitForText(page, ["2 to create, 4 to skip", "held its lease is still live"]);
+  await page.getByLabel("live leases").check();
   await waitForText(page, [
     "4 to create, 2 to skip",
     "again changed again later",
@@ -147,8 +149,10 @@ async function undoDeletion(page: Page, { api }: Cluster) {
   await undo(page, "6 deleted");
   await page.getByLabel("all later changes").check();
   await page.getByLabel("cannot get their lease").check();
-  await waitForText(page, ["2 to create, 2 to change, 1 to delete", "3 keys lose their leases"]);
-  await page.getByRole("button", { name: "Diff" }).first().click();
+  await waitForText(page, ["again it has a lease"]);
+  await page.getByLabel("live leases").check();
+  await waitForText(page, ["1 to delete, 2 to change, 2 to create", "3 keys lose their leases"]);
+  await page.getByRole("row", { name: "/u/again" }).getByText("Diff").click();
   await waitForText(page, ["theirs"]);
   await picture(page, "keys-undo");
   await press(page, "Revert 5 keys", "Close");
@@ -176,9 +180,10 @@ async function exportAndImport(page: Page, cluster: Cluster) {
   await chooseFile(page, file, path);
   await page.getByLabel("Import to prefix").fill("/i/");
   await press(page, "Preview");
-  await waitForText(page, ["12 to create, 1 to change, 1 to skip", "it had a lease"]);
+  await waitForText(page, ["12 to create, 2 to skip", "/i/0 it has a lease", "it had a lease"]);
   await picture(page, "keys-import");
   await page.getByLabel("had a lease").check();
+  await page.getByLabel("live leases").check();
   await press(page, "Preview", "Import 14 keys", "Close");
   assert.equal((await stored(api, "/i/0")).lease, lease);
   const rows = (text: string) => text.match(/"value\w*":"(\\.|[^"])*"/g);
@@ -206,12 +211,14 @@ async function useSharedLeases(page: Page, cluster: Cluster) {
   await logIn(page, "ann");
   await go(page, "#/keys?prefix=/s/a/&tab=history");
   await undo(page, "1 changed");
+  await page.getByLabel("live leases").check();
   await press(page, "Revert 1 key", "Close");
   const kept = { value: Buffer.from("old"), lease: leases.hidden };
   assert.deepEqual(await stored(api, "/s/a/kept"), kept);
 
   await go(page, "#/keys?prefix=/s/a/&tab=history");
   await undo(page, "3 deleted");
+  await page.getByLabel("live leases").check();
   await waitForText(page, ["1 to create, 2 to skip", "hidden its lease is shared"]);
   await picture(page, "keys-shared-undo");
   await page.getByLabel("cannot get their lease").check();
@@ -281,6 +288,74 @@ for (const { product, flags, siteOf } of SETUPS) {
     cluster.member(1).program = cluster.member(1).program.startAgain();
     await expectOffered(page, ["Import", "New key", "Edit", "Delete", "Revert to this value"]);
     assert.doesNotMatch(await contentText(page), /stale|consistency/);
+  });
+}
+
+for (const [product, changed, changes] of [
+  ["quorate", 1, /999 deleted/],
+  ["etcd", 1, /999 deleted/],
+  ["quorate", 200, /64 deleted/],
+] as const) {
+  const name = `a deletion that passes over ${changed} of its keys is undone at once on ${product}`;
+  browserTest(name, async ({ open }) => {
+    const { cluster, site } = await shared[product]();
+    const prefix = `/t/beat-${changed}/`;
+    const keys = Array.from({ length: 1000 }, (_, n) => `${prefix}${1000 + n}`);
+    await cluster.api.putAll(keys.map((key) => [key, "old"]));
+    const beating = keys.filter((_, n) => n % 5 === 2).slice(0, changed);
+    const beat = (value: string) => cluster.api.putAll(beating.map((key) => [key, value]));
+    const page = await open(site, `#/keys?prefix=${prefix}`);
+    await press(page, "Delete prefix");
+    await beat("first");
+    await press(page, "Delete 1,000 keys");
+    await beat("second");
+    await press(page, "Undo", `Revert ${1000 - changed} keys`, "Close");
+    assert.deepEqual(await cluster.api.keys(prefix), keys);
+    assert.equal(await cluster.api.get(beating[0] ?? ""), "second");
+    await go(page, `#/keys?prefix=${prefix}&tab=history`);
+    await page.getByText(changes).first().waitFor();
+  });
+}
+
+browserTest("a preview begins with the keys that it harms", async ({ open }) => {
+  const { cluster, site } = await shared.quorate();
+  const { api } = cluster;
+  await api.putAll(Array.from({ length: 300 }, (_, n) => [`/t/harm/${n}`, "old"]));
+  await api.call("kv/deleterange", prefixRange("/t/harm/"));
+  for (const name of ["99", "new"]) await api.put(`/t/harm/${name}`, "new");
+  const page = await open(site, "#/keys?prefix=/t/harm/&tab=history");
+  await undo(page, "300 deleted");
+  await page.getByLabel("all later changes").check();
+  await waitForText(page, ["Value delete /t/harm/new Diff change /t/harm/99 Diff create"]);
+  await picture(page, "keys-harm");
+});
+
+for (const { product, flags, siteOf } of SETUPS) {
+  browserTest(`the history says where it has searched on ${product}`, async ({ open, start }) => {
+    const cluster = await start({ product, flags: [...flags] });
+    const { api } = cluster;
+    await api.put("/gone/a", "");
+    await api.delete("/gone/a");
+    for (let n = 0; n < 2; n++) await api.put("/other", "");
+    const page = await open(await siteOf(cluster), "#/keys");
+    // So many writes take long, and the page counts revisions alike for both products.
+    if (product === "quorate") {
+      const write = async () => {
+        for (let n = 0; n < 500; n++) await api.put("/other", "");
+      };
+      await Promise.all(Array.from({ length: 20 }, write));
+      await go(page, "#/keys?prefix=/gone/&tab=history");
+      await waitForText(page, ["No changes found in revisions 6 to 10005", "Press Older"]);
+      await picture(page, "keys-history-searched");
+      await press(page, "Older");
+      await waitForText(page, ["1 deleted"]);
+      await go(page, "#/overview");
+    }
+    await api.call("kv/compaction", { revision: 5, physical: true });
+    await go(page, "#/keys?prefix=/gone/&tab=history");
+    await waitForText(page, ["No changes"]);
+    if (product === "quorate") await press(page, "Older");
+    await waitForText(page, ["no older history", "before revision 6 was compacted"]);
   });
 }
 

@@ -71,7 +71,7 @@ for (const product of ["quorate", "etcd"] as const) {
     await waitForText(page, ["Version 1"]);
     await cluster.api.put(key, "second");
     await press(page, "Delete", "Delete");
-    await waitForText(page, ["Nothing was deleted"]);
+    await waitForText(page, ["deleted nothing"]);
     await press(page, "Show the key", "Delete", "Delete");
     await waitForText(page, ["This key does not exist"]);
     await page.getByRole("link", { name: "History" }).click();

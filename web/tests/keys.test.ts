@@ -171,3 +171,14 @@ browserTest("the history survives a reload, and reports a compaction", async ({ 
   await button(page, "Newer").click();
   await page.getByRole("heading", { name: "Revision 31" }).waitFor();
 });
+
+browserTest("a search of values takes its text as typed", async ({ open }) => {
+  const { cluster, site } = await shared.quorate();
+  await cluster.api.put("/t/typed/path", "C:\\temp\\new");
+  const page = await open(site, "#/keys?view=search&in=values&prefix=/t/typed/");
+  await page.getByLabel("Find").fill("C:\\temp");
+  await page.keyboard.press("Enter");
+  await waitForText(page, ["1 match", "find --values --prefix=/t/typed/ 'C:\\temp'"]);
+  await go(page, "#/keys?prefix=/t/typed/");
+  await waitForText(page, ["Sizes include name and metadata", "Stored size"]);
+});

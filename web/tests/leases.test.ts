@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 
-import { ask, confirm, confirmOutdated } from "./harness/dialogs.ts";
+import { ask, confirm, confirmOutdated, picture } from "./harness/dialogs.ts";
 import { browserTest, checkAccessibility, eventually, go, settled } from "./harness/index.ts";
 import { contentText, shared, waitForText } from "./harness/index.ts";
 
@@ -112,4 +112,17 @@ browserTest("a restricted user cannot see or revoke the keys of others", async (
   assert.ok(await page.getByRole("button", { name: /^Revoke/ }).isDisabled());
   await go(page, `#/leases?id=${hex(own)}`);
   await revoke(page, own);
+});
+
+browserTest("the key of a nested lock is no waiter of the outer one", async ({ open }) => {
+  const { cluster, site } = await shared.quorate();
+  for (const name of ["report", "report/daily", "report"]) {
+    await cluster.api.enqueue(`/t/nested/${name}`, "");
+  }
+  const page = await open(site, "#/leases?tab=locks&prefix=/t/nested/");
+  await waitForText(page, ["Belongs to /t/nested/report/daily, and blocks", "1 waiting"]);
+  const positions = await page.getByRole("rowheader").allInnerTexts();
+  assert.deepEqual(positions, ["Holder", "Nested", "Waiter 1", "Holder"]);
+  assert.equal(await page.getByRole("button", { name: /^Revoke/ }).count(), 3);
+  await picture(page, "nested-lock");
 });

@@ -1,8 +1,10 @@
 // The Live page: changes and top.
 import assert from "node:assert/strict";
+import { rmSync } from "node:fs";
 import type { Page } from "playwright-core";
 import { browserTest, checkAccessibility, contentText, eventually } from "./harness/index.ts";
 import { shared, waitForText } from "./harness/index.ts";
+import { temporaryDirectory } from "./harness/process.ts";
 import { startRelay } from "./harness/relay.ts";
 
 function expectKeys(page: Page, keys: string[]) {
@@ -32,9 +34,21 @@ browserTest("changes can be filtered and paused, and secrets are hidden", async 
   await page.getByRole("button", { name: "Resume" }).click();
   await expectKeys(page, ["/registry/secrets/c", "/registry/secrets/a"]);
 
+  // Neither the filter nor a look at a key loses rows.
+  await api.put("/registry/d", "");
+  await waitForText(page, ["5 changes received"]);
   await page.getByLabel("Key contains").fill("");
+  await page.getByRole("link", { name: "/registry/d" }).click();
+  await waitForText(page, ["Version 1"]);
+  await api.put("/registry/e", "");
+  await page.goBack();
+  await waitForText(page, ["6 changes received", "/registry/e", "/registry/d", "/registry/b"]);
+
   await api.putAll(Array.from({ length: 2000 }, (_, i) => [`/registry/many/${i}`, ""]));
-  await waitForText(page, ["2,004 changes received", "/registry/many/1999"]);
+  await waitForText(page, [
+    "2,006 changes received; rows before the newest 300 are dropped",
+    "/registry/many/1999",
+  ]);
   assert.equal(await page.locator("tbody tr").count(), 300);
 });
 
@@ -63,6 +77,40 @@ browserTest("changes resume after an outage, and a compaction is reported", asyn
   });
   await expectKeys(page, ["c", "b", "a"]);
   await waitForText(page, ["Revisions between 4 and 5 were compacted"]);
+});
+
+browserTest(
+  "a cluster that has gone back is noticed, even after it has overtaken",
+  async (tools) => {
+    const directory = temporaryDirectory();
+    const cluster = await tools.start({ flags: ["--enable-console", `--data-dir=${directory}`] });
+    const member = cluster.member(0);
+    const relay = await startRelay(cluster.memberConsole());
+    const page = await tools.open(relay.site, "#/live");
+    await waitForText(page, ["No changes yet"]);
+    for (let n = 0; n < 20; n++) await member.api.put(`/old/${n}`, "");
+    await waitForText(page, ["20 changes received"]);
+    relay.cut();
+    await member.program.kill();
+    rmSync(directory, { recursive: true });
+    member.program = member.program.startAgain();
+    await member.program.waitFor(() => member.api.get("ready"));
+    for (let n = 0; n < 25; n++) await member.api.put(`/new/${n}`, "");
+    relay.mend();
+    await waitForText(page, ["/new/24", "has gone back to an earlier state"]);
+  },
+);
+
+browserTest("changes catch up on more than the largest response", async (tools) => {
+  const cluster = await tools.start();
+  const site = await cluster.startConsole({ flags: ["--max-recv-bytes=4000000"] });
+  const relay = await startRelay(site);
+  const page = await tools.open({ ...relay.site, secret: site.secret }, "#/live");
+  await waitForText(page, ["No changes yet"]);
+  relay.cut();
+  for (let n = 0; n < 6; n++) await cluster.api.put(`/large/${n}`, "x".repeat(1_400_000));
+  relay.mend();
+  await waitForText(page, ["6 changes received", "/large/5"]);
 });
 
 browserTest("a restricted user is offered the prefixes that they may watch", async ({ open }) => {

@@ -18,6 +18,7 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
 
   await cluster.member(2).program.kill();
   await waitForText(page, ["Degraded 2 of 3", "may fail 0", "member-3 is unreachable"]);
+  await waitForText(page, ["requests are still served"]);
   await page.getByRole("row", { name: /member-3 unreachable/ }).waitFor();
   const card = page.locator(".finding", { hasText: "member-3" });
   // The peers' lost connections are part of the same incident.
@@ -45,6 +46,33 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
   await cluster.member(0).program.kill();
   await page.getByRole("alert").getByText("Disconnected.").waitFor();
   await waitForText(page, ["Status Unknown", "member-1 was no leader"]);
+});
+
+browserTest("no verdict stays while its members hang", async ({ open, start }) => {
+  const cluster = await start({ flags: ["--enable-console"] });
+  const overview = await open(cluster.memberConsole(), "#/overview");
+  // The verdict must go before the request fails, so no request times out here.
+  await overview.evaluate(() => (AbortSignal.timeout = () => new AbortController().signal));
+  const live = await open(cluster.memberConsole(), "#/live");
+  const badge = (text: string) => live.locator(".badge").getByText(text, { exact: true }).waitFor();
+  await badge("live");
+  cluster.member(0).program.setFrozen(true);
+  await waitForText(overview, ["Status Unknown", "was healthy"]);
+  await badge("no answer");
+  await picture(live, "silent-member");
+  cluster.member(0).program.setFrozen(false);
+  await badge("live");
+  await waitForText(overview, ["1 of 1 voter healthy"]);
+});
+
+browserTest("a login leaves no trouble behind", async ({ open, start }) => {
+  const cluster = await start({ flags: ["--enable-console"] });
+  await addUser(cluster.api, "root", ["root"]);
+  await cluster.enableAuth();
+  const page = await open(cluster.memberConsole(), "#/overview");
+  await logIn(page, "root");
+  await waitForText(page, ["1 of 1 voter healthy"]);
+  assert.equal(await page.getByText(/request refused|without a user/).count(), 0);
 });
 
 browserTest("recent trouble is shown as text, and only to root", async ({ open, start }) => {
@@ -89,6 +117,8 @@ for (const product of ["quorate", "etcd"] as const) {
       );
       await waitForText(page, ["Status Alarm", "rejects writes"]);
       const card = page.locator(".finding", { hasText: "rejects writes" });
+      assert.match(await card.innerText(), /Maintenance[^]*compaction/);
+      await picture(page, `full-${product}`);
       await card.getByText("Evidence and further steps").click();
       await waitForText(page, ["compaction --physical", "alarm disarm"]);
       await checkAccessibility(page);

@@ -1,6 +1,7 @@
 // The frame of the console: the one-time link, the login, the keyboard and the theme.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { picture } from "./harness/dialogs.ts";
 import { addUser, browserTest, checkAccessibility, go, logIn } from "./harness/index.ts";
 import { passwordOf, shared, waitForText } from "./harness/index.ts";
 import { binaries } from "./harness/process.ts";
@@ -40,10 +41,8 @@ browserTest("a user logs in, renews an invalid token, and logs out", async ({ op
 
   // A change of the password revokes the user's tokens.
   await cluster.api.call("auth/user/changepw", { name: "bob", password: "new" });
-  const dialog = page.getByRole("dialog", { name: "Your login has expired" });
-  await dialog.getByLabel("Password").fill("new");
-  await page.keyboard.press("Enter");
-  await dialog.waitFor({ state: "detached" });
+  await page.getByRole("heading", { name: "Your login has ended" }).waitFor();
+  await logIn(page, "bob", "new");
   await waitForText(page, ["Partly checked"]);
 
   await page.getByRole("button", { name: "Log out" }).click();
@@ -86,10 +85,14 @@ browserTest("a login without a quorum says what it lacks", async ({ open, start 
   await addUser(cluster.api, "root", ["root"]);
   await cluster.enableAuth();
   await cluster.member(1).program.kill();
-  const [form, site] = await Promise.all([
+  const [form, site, anonymous] = await Promise.all([
     open(cluster.memberConsole(), "#/overview"),
     cluster.startConsole({ user: "root" }),
+    cluster.startConsole().then((site) => open(site, "#/overview")),
   ]);
+  await waitForText(form, ["No quorum"]);
+  await waitForText(anonymous, ["No quorum The member has no leader"]);
+  await picture(anonymous, "no-quorum");
   await form.getByLabel("User", { exact: true }).fill("root");
   await form.getByLabel("Password").fill(passwordOf("root"));
   await form.keyboard.press("Enter");
@@ -116,8 +119,7 @@ browserTest("an edit survives a new login, and its error does not", async ({ ope
   const command = await page.locator("dialog .command code").innerText();
   await cluster.api.call("auth/user/changepw", { name: "bob", password: "new" });
   await press("Save");
-  await page.getByLabel("Password").fill("new");
-  await press("Log in");
+  await logIn(page, "bob", "new");
   await page.getByText("Login required").waitFor({ state: "detached" });
 
   const script = `etcdctl() { "$0" ctl "$@"; }; PASSWORD=new; ${command}`;

@@ -1,6 +1,5 @@
 // Explains why a request is allowed or refused, or lists the users who may make it.
 import { useEffect, useState } from "preact/hooks";
-import { showBytes, utf8 } from "../lib/bytes.ts";
 import { plural } from "../lib/format.ts";
 import { useLoad, type Load } from "../lib/load.ts";
 import { setParams, useRoute } from "../lib/router.ts";
@@ -48,7 +47,7 @@ export function Checker({ directory, load }: { directory: Directory; load: Load<
 function QuestionForm(props: { directory: Directory; operation: string; onAsk: () => void }) {
   const { directory, operation, onAsk } = props;
   const { params } = useRoute();
-  const own = showBytes(utf8(directory.restrictedTo ?? ""));
+  const own = directory.restrictedTo ?? "";
   const asked = {
     as: own || (params.as ?? ""),
     op: operation,
@@ -98,7 +97,7 @@ function QuestionForm(props: { directory: Directory; operation: string; onAsk: (
       </button>
       <datalist id="user-names">
         {[...directory.users.keys()].map((name) => (
-          <option key={name} value={showBytes(utf8(name))} />
+          <option key={name} value={name} />
         ))}
       </datalist>
     </form>

@@ -1,8 +1,8 @@
 // The details of a user or a role, with the buttons that change them.
 import { useState } from "preact/hooks";
-import { showBytes } from "../lib/bytes.ts";
+import { showBytes, showName } from "../lib/bytes.ts";
 import { Offer } from "../ui/confirm.tsx";
-import { shown, type Ask } from "./change.ts";
+import type { Ask } from "./change.ts";
 import { holdersOf, type Account, type Directory } from "./load.ts";
 import { Grants, NameLink, Names } from "./parts.tsx";
 import { DeleteRole, GrantPermission, RevokePermission } from "./role-dialogs.tsx";
@@ -42,7 +42,7 @@ export function UserEditor({ directory, name, account, ask }: Props) {
               </span>
               <Offer
                 class="small"
-                aria-label={`Revoke role ${shown(role)}`}
+                aria-label={`Revoke role ${showName(role)}`}
                 obstacle={role === ROOT && obstacle}
                 onClick={() => ask((then) => <RevokeRole {...then} name={name} role={role} />)}
               >
@@ -65,7 +65,7 @@ export function UserEditor({ directory, name, account, ask }: Props) {
             <option value="">Choose a role</option>
             {others.map((role) => (
               <option key={role} value={role}>
-                {shown(role)}
+                {showName(role)}
               </option>
             ))}
           </select>
@@ -133,7 +133,10 @@ export function RoleEditor({ directory, name, account, ask }: Props) {
           </Offer>
           <Offer
             class="danger"
-            obstacle={rootObstacle(directory, name)}
+            obstacle={
+              rootObstacle(directory, name) ||
+              (name === ROOT && !directory.isRootRoleCreated && "The role root is built in.")
+            }
             onClick={() => ask((then) => <DeleteRole {...then} name={name} />)}
           >
             Delete role…

@@ -1,6 +1,6 @@
 // Loads users and roles. The API returns one user or one role per request.
 import { api, toApiError } from "../api/index.ts";
-import { ROOT, type Grant } from "./rules.ts";
+import { mergeDuplicates, ROOT, type Grant } from "./rules.ts";
 
 /** The details of more users, or of more roles, are loaded only when they are selected. */
 const MAX_LOADED = 500;
@@ -11,7 +11,9 @@ export interface Directory {
   /** Set if the caller lacks the role root. The directory then has only this user's data. */
   restrictedTo?: string;
   userNames: string[];
+  /** It has the role root if a user has that role, which need not be created. */
   roleNames: string[];
+  isRootRoleCreated?: boolean;
   /** The roles of the users that are loaded. */
   users: Map<string, string[]>;
   /** The permissions of the roles that are loaded. */
@@ -35,10 +37,14 @@ export async function loadDirectory(signal: AbortSignal): Promise<Directory> {
     // This request also shows whether the user may see the cached directory.
     const userNames = (await api.users({}, signal)).users;
     if (cached?.version === version) return cached.directory;
-    const roleNames = (await api.roles({}, signal)).roles;
+    const created = (await api.roles({}, signal)).roles;
     const users = await loadEach(userNames.slice(0, MAX_LOADED), (name) => rolesOf(name, signal));
+    const hasRoot = [...users.values()].some((roles) => roles.includes(ROOT));
+    const isRootRoleCreated = created.includes(ROOT);
+    const roleNames = hasRoot && !isRootRoleCreated ? [ROOT, ...created] : created;
     const roles = await loadEach(roleNames.slice(0, MAX_LOADED), (role) => grantsOf(role, signal));
-    cached = { version, directory: { isAuthEnabled: enabled, userNames, roleNames, users, roles } };
+    const lists = { userNames, roleNames, users, roles };
+    cached = { version, directory: { isAuthEnabled: enabled, isRootRoleCreated, ...lists } };
     return cached.directory;
   } catch (thrown) {
     if (toApiError(thrown).kind !== "refused") throw thrown;
@@ -80,7 +86,10 @@ async function rolesOf(name: string, signal: AbortSignal): Promise<string[]> {
 }
 
 export async function grantsOf(role: string, signal: AbortSignal): Promise<Grant[]> {
-  return (await api.role({ role }, signal)).perm.map((permission) => ({ ...permission, role }));
+  // The role root may do everything, whatever it lists, and also if it was never created.
+  if (role === ROOT) return [];
+  const { perm } = await api.role({ role }, signal);
+  return mergeDuplicates(perm).map((permission) => ({ ...permission, role }));
 }
 
 /** Keeps the order of `names`, and leaves out those that do not exist (any more). */

@@ -1,7 +1,6 @@
 // Shows permissions, and the names of users and roles.
 import type { ComponentChildren } from "preact";
 import type { Permission } from "../api/index.ts";
-import { asText, utf8 } from "../lib/bytes.ts";
 import { formatCount } from "../lib/format.ts";
 import { hrefWith, type Route } from "../lib/router.ts";
 import { Badge, Bytes } from "../ui/index.ts";
@@ -17,15 +16,14 @@ export const RIGHTS = {
   READWRITE: { label: "Read, write", tone: "good" },
 } as const;
 
-/** A name from the URL, where names are escaped like keys. */
 export function nameIn(route: Route, parameter: string): string {
-  return asText(route.bytes(parameter)) ?? "";
+  return route.params[parameter] ?? "";
 }
 
 /** Selects a user or a role. */
 export function NameLink({ kind, name }: { kind: Kind; name: string }) {
   return (
-    <a href={hrefWith({ user: undefined, role: undefined, [kind]: utf8(name) })}>
+    <a href={hrefWith({ user: undefined, role: undefined, [kind]: name })}>
       <Bytes value={name} />
     </a>
   );

@@ -1,14 +1,14 @@
 // Creates and deletes roles, and changes their permissions.
 import { useState } from "preact/hooks";
-import { api, type Permission } from "../api/index.ts";
-import { compareBytes, equalBytes, parseBytes, showBytes, utf8 } from "../lib/bytes.ts";
+import { api, toApiError, type Permission } from "../api/index.ts";
+import { compareBytes, equalBytes, parseBytes, showBytes, showName } from "../lib/bytes.ts";
 import { setParams } from "../lib/router.ts";
 import { Confirm, type Outcome } from "../ui/confirm.tsx";
 import { Command, Field, Notice } from "../ui/index.ts";
-import { noFacts, shown, typedName, type Change } from "./change.ts";
+import { noFacts, type Change } from "./change.ts";
 import { grantsOf, holdersOf, loadDirectory } from "./load.ts";
 import { Grants, MAX_IN_DIALOG, Names, RIGHTS } from "./parts.tsx";
-import { grantCommand, keysOf, revokeCommand, shapeOf } from "./rules.ts";
+import { grantCommand, hasKeys, includesRight, keysOf, revokeCommand, shapeOf } from "./rules.ts";
 import type { Grant, Keys, Shape } from "./rules.ts";
 
 const STAR = "*".charCodeAt(0);
@@ -36,11 +36,6 @@ async function readRole(name: string, signal: AbortSignal): Promise<Role> {
   };
 }
 
-/** The API identifies a permission by its keys. */
-function hasKeys(permission: Keys, { key, range_end }: Keys): boolean {
-  return equalBytes(permission.key, key) && equalBytes(permission.range_end, range_end);
-}
-
 function grantsFor({ grants }: Role, keys: Keys): Grant[] {
   return grants.filter((grant) => hasKeys(grant, keys));
 }
@@ -58,12 +53,11 @@ function Holders({ role }: { role: Role }) {
 }
 
 export function AddRole(outcome: Outcome) {
-  const [typed, setTyped] = useState("");
-  const name = typedName(typed);
+  const [name, setName] = useState("");
   const apply = async () => {
     await api.addRole({ name });
-    setParams({ role: utf8(name), user: undefined });
-    return `Created the role ${shown(name)}.`;
+    setParams({ role: name, user: undefined });
+    return `Created the role ${showName(name)}.`;
   };
   return (
     <Confirm {...outcome} title="New role" verb="Create role" read={noFacts} apply={apply}>
@@ -73,8 +67,8 @@ export function AddRole(outcome: Outcome) {
             <input
               required
               autocomplete="off"
-              value={typed}
-              onInput={(e) => setTyped(e.currentTarget.value)}
+              value={name}
+              onInput={(e) => setName(e.currentTarget.value)}
             />
           </Field>
           <Command of={{ run: "role add", args: [name] }} />
@@ -88,12 +82,12 @@ export function DeleteRole({ name, ...outcome }: Change) {
   const apply = async () => {
     await api.deleteRole({ role: name });
     setParams({ role: undefined });
-    return `Deleted the role ${shown(name)}.`;
+    return `Deleted the role ${showName(name)}.`;
   };
   return (
     <Confirm
       {...outcome}
-      title={`Delete the role ${shown(name)}?`}
+      title={`Delete the role ${showName(name)}?`}
       verb="Delete role"
       isDangerous
       read={(signal) => readRole(name, signal)}
@@ -165,9 +159,22 @@ async function setPermission(role: string, perm: Permission) {
   await api.grantPermission({ name: role, perm });
   // If another permission starts at the same key, the API may keep the old right beside the new one.
   const granted = (await api.role({ role })).perm.filter((other) => hasKeys(other, perm));
-  if (granted.every(({ permType }) => perm.permType === permType)) return;
+  // An old right that the new one includes does no harm, and revoking it would interrupt both.
+  if (granted.every(({ permType }) => includesRight(perm.permType, permType))) return;
   await api.revokePermission({ role, key: perm.key, range_end: perm.range_end });
-  await api.grantPermission({ name: role, perm });
+  await api.grantPermission({ name: role, perm }).catch((thrown: unknown) => {
+    const cause = toApiError(thrown).message;
+    throw new Error(`the old permission was revoked, so grant the new one again: ${cause}`);
+  });
+}
+
+/** Whether `setPermission` may have to revoke a right that the role keeps. */
+function mayInterrupt(role: Role, permission: Permission): boolean {
+  const [old] = grantsFor(role, permission);
+  const hasSibling = role.grants.some(
+    (other) => other !== old && equalBytes(other.key, permission.key),
+  );
+  return old?.permType === "READWRITE" && permission.permType !== "READWRITE" && hasSibling;
 }
 
 /** With `initial`, changes the right of that permission. */
@@ -175,12 +182,12 @@ export function GrantPermission({ name, initial, ...outcome }: Change & { initia
   const { permission, fields, isFilled } = usePermission(initial);
   const apply = async () => {
     await setPermission(name, permission);
-    return `Granted the permission to ${shown(name)}.`;
+    return `Granted the permission to ${showName(name)}.`;
   };
   return (
     <Confirm
       {...outcome}
-      title={`${initial ? "Change a permission of" : "Grant a permission to"} ${shown(name)}`}
+      title={`${initial ? "Change a permission of" : "Grant a permission to"} ${showName(name)}`}
       verb="Grant permission"
       read={(signal) => readRole(name, signal)}
       obstacle={(role) => initial && unlessGranted(role, initial)}
@@ -201,6 +208,12 @@ export function GrantPermission({ name, initial, ...outcome }: Change & { initia
               <Grants roles={[]} grants={grantsFor(role, permission)} limit={MAX_IN_DIALOG} />
             </>
           )}
+          {mayInterrupt(role, permission) && (
+            <Notice tone="warning">
+              Another permission starts at the same key, so the API may need a revocation and a new
+              grant. Between the two, these keys are refused for a moment.
+            </Notice>
+          )}
           <Holders role={role} />
           {isFilled && <Command of={grantCommand(name, permission)} />}
         </>
@@ -216,12 +229,12 @@ function unlessGranted(role: Role, keys: Keys) {
 export function RevokePermission({ name, keys, ...outcome }: Change & { keys: Keys }) {
   const apply = async () => {
     await api.revokePermission({ role: name, key: keys.key, range_end: keys.range_end });
-    return `Revoked the permission from ${shown(name)}.`;
+    return `Revoked the permission from ${showName(name)}.`;
   };
   return (
     <Confirm
       {...outcome}
-      title={`Revoke this permission from ${shown(name)}?`}
+      title={`Revoke this permission from ${showName(name)}?`}
       verb="Revoke permission"
       isDangerous
       read={(signal) => readRole(name, signal)}

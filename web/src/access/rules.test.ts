@@ -3,7 +3,14 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { asText, utf8 } from "../lib/bytes.ts";
 import { commandLine } from "../lib/shell.ts";
-import { grantCommand, judge, requestedKeys, shapeOf, type Grant } from "./rules.ts";
+import {
+  grantCommand,
+  judge,
+  mergeDuplicates,
+  requestedKeys,
+  shapeOf,
+  type Grant,
+} from "./rules.ts";
 
 const keys = (key: string, end: string) => ({ key: utf8(key), range_end: utf8(end) });
 
@@ -26,6 +33,12 @@ test("the verdict names the roles that decide, or the first key that is missing"
   assert.deepEqual([beyond.isAllowed, beyond.gap && asText(beyond.gap)], [false, "d"]);
   assert.equal(judge([], grants, "WRITE", keys("b", "")).otherRight?.role, "r");
   assert.equal(judge(["root"], [], "WRITE", keys("b", "\0")).isAllowed, true);
+});
+
+test("entries for the same keys are one permission with all their rights", () => {
+  const other = grant("r", "WRITE", "a", "");
+  const listed = [other, grant("r", "READ", "a", "b"), grant("r", "WRITE", "a", "b")];
+  assert.deepEqual(mergeDuplicates(listed), [other, grant("r", "READWRITE", "a", "b")]);
 });
 
 test("the empty prefix needs only the keys that can exist", () => {

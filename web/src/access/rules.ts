@@ -56,6 +56,28 @@ function contains(range: Keys, key: Uint8Array): boolean {
   return compareBytes(range.key, key) <= 0 && isAfter(endOf(range), key);
 }
 
+/** The API identifies a permission by its keys. */
+export function hasKeys(permission: Keys, { key, range_end }: Keys): boolean {
+  return equalBytes(permission.key, key) && equalBytes(permission.range_end, range_end);
+}
+
+export function includesRight(type: Permission["permType"], other: Permission["permType"]) {
+  return type === other || type === "READWRITE";
+}
+
+/** A role may list the same keys several times. It then has the rights of all those entries. */
+export function mergeDuplicates(permissions: Permission[]): Permission[] {
+  const merged = new Map<string, Permission>();
+  for (const permission of permissions) {
+    const id = `${permission.key.toHex()} ${permission.range_end.toHex()}`;
+    const types = [merged.get(id)?.permType, permission.permType];
+    const has = (right: Right) => types.some((type) => type && includesRight(type, right));
+    const permType = !has("WRITE") ? "READ" : has("READ") ? "READWRITE" : "WRITE";
+    merged.set(id, has("READ") || has("WRITE") ? { ...permission, permType } : permission);
+  }
+  return [...merged.values()];
+}
+
 export interface Verdict {
   isAllowed: boolean;
   /** The permissions that cover the keys, in key order. After a refusal, they end at `gap`. */
@@ -69,7 +91,7 @@ export interface Verdict {
 /** Several permissions may cover a range together, also if they come from different roles. */
 export function judge(roles: string[], grants: Grant[], right: Right, keys: Keys): Verdict {
   if (roles.includes(ROOT)) return { isAllowed: true, used: [] };
-  const useful = grants.filter(({ permType }) => permType === right || permType === "READWRITE");
+  const useful = grants.filter(({ permType }) => includesRight(permType, right));
   const used: Grant[] = [];
   let at = keys.key;
   for (;;) {

@@ -1,12 +1,12 @@
 // Creates, changes and deletes users.
 import { useState } from "preact/hooks";
-import { api } from "../api/index.ts";
-import { utf8 } from "../lib/bytes.ts";
+import { api, toApiError } from "../api/index.ts";
+import { showName } from "../lib/bytes.ts";
 import { setParams } from "../lib/router.ts";
-import { useSession } from "../lib/session.ts";
+import { logIn, session, useSession } from "../lib/session.ts";
 import { Confirm, type Outcome } from "../ui/confirm.tsx";
 import { Command, Field, Notice } from "../ui/index.ts";
-import { noFacts, shown, typedName, type Change } from "./change.ts";
+import { noFacts, type Change } from "./change.ts";
 import { loadAccount, loadRoles } from "./load.ts";
 import { Grants, MAX_IN_DIALOG } from "./parts.tsx";
 import { ROOT } from "./rules.ts";
@@ -44,16 +44,15 @@ function IfSelf({ name, children }: { name: string; children: string }) {
 }
 
 export function AddUser(outcome: Outcome) {
-  const [typed, setTyped] = useState("");
+  const [name, setName] = useState("");
   const [hasNoPassword, setNoPassword] = useState(false);
   const { password, fields } = usePassword();
-  const name = typedName(typed);
   const apply = async () => {
     await api.addUser(
       hasNoPassword ? { name, options: { no_password: true } } : { name, password },
     );
-    setParams({ user: utf8(name), role: undefined });
-    return `Created the user ${shown(name)}.`;
+    setParams({ user: name, role: undefined });
+    return `Created the user ${showName(name)}.`;
   };
   return (
     <Confirm {...outcome} title="New user" verb="Create user" read={noFacts} apply={apply}>
@@ -63,8 +62,8 @@ export function AddUser(outcome: Outcome) {
             <input
               required
               autocomplete="off"
-              value={typed}
-              onInput={(e) => setTyped(e.currentTarget.value)}
+              value={name}
+              onInput={(e) => setName(e.currentTarget.value)}
             />
           </Field>
           {!hasNoPassword && fields}
@@ -83,16 +82,38 @@ export function AddUser(outcome: Outcome) {
   );
 }
 
+/** The API also accepts a password for a user who cannot have one. Only a login shows that. */
+async function tryPassword(name: string, password: string): Promise<string> {
+  try {
+    const isSelf = session.get().loginName === name;
+    await (isSelf ? logIn(name, password) : api.authenticate({ name, password }));
+    return `Changed the password of ${showName(name)}.`;
+  } catch (thrown) {
+    const { message } = toApiError(thrown);
+    if (message.endsWith("no password user")) {
+      throw new Error(
+        "this user was created without a password, and cannot get one; delete the user, and " +
+          "create it again",
+        { cause: thrown },
+      );
+    }
+    return (
+      `Sent the new password of ${showName(name)}, but could not try it: ${message}. ` +
+      "It has no effect if the user was created without a password."
+    );
+  }
+}
+
 export function ChangePassword({ name, ...outcome }: Change) {
   const { password, fields } = usePassword();
   const apply = async () => {
     await api.changePassword({ name, password });
-    return `Changed the password of ${shown(name)}.`;
+    return tryPassword(name, password);
   };
   return (
     <Confirm
       {...outcome}
-      title={`Change the password of ${shown(name)}`}
+      title={`Change the password of ${showName(name)}`}
       verb="Change password"
       read={noFacts}
       apply={apply}
@@ -100,9 +121,7 @@ export function ChangePassword({ name, ...outcome }: Change) {
       {() => (
         <>
           {fields}
-          <p class="muted">
-            A user who was created without a password still cannot log in with one.
-          </p>
+          <p class="muted">A user who was created without a password cannot get one.</p>
           <IfSelf name={name}>The console may ask you to log in again.</IfSelf>
           <Command of={{ run: "user passwd", args: [name] }} />
         </>
@@ -115,12 +134,12 @@ export function DeleteUser({ name, ...outcome }: Change) {
   const apply = async () => {
     await api.deleteUser({ name });
     setParams({ user: undefined });
-    return `Deleted the user ${shown(name)}.`;
+    return `Deleted the user ${showName(name)}.`;
   };
   return (
     <Confirm
       {...outcome}
-      title={`Delete the user ${shown(name)}?`}
+      title={`Delete the user ${showName(name)}?`}
       verb="Delete user"
       isDangerous
       read={(signal) => loadAccount(name, signal)}
@@ -141,12 +160,12 @@ export function DeleteUser({ name, ...outcome }: Change) {
 export function GrantRole({ name, role, ...outcome }: Change & { role: string }) {
   const apply = async () => {
     await api.grantRole({ user: name, role });
-    return `Granted the role ${shown(role)} to ${shown(name)}.`;
+    return `Granted the role ${showName(role)} to ${showName(name)}.`;
   };
   return (
     <Confirm
       {...outcome}
-      title={`Grant the role ${shown(role)} to ${shown(name)}?`}
+      title={`Grant the role ${showName(role)} to ${showName(name)}?`}
       verb="Grant role"
       read={(signal) => loadRoles([role], signal)}
       apply={apply}
@@ -165,12 +184,12 @@ export function GrantRole({ name, role, ...outcome }: Change & { role: string })
 export function RevokeRole({ name, role, ...outcome }: Change & { role: string }) {
   const apply = async () => {
     await api.revokeRole({ name, role });
-    return `Revoked the role ${shown(role)} from ${shown(name)}.`;
+    return `Revoked the role ${showName(role)} from ${showName(name)}.`;
   };
   return (
     <Confirm
       {...outcome}
-      title={`Revoke the role ${shown(role)} from ${shown(name)}?`}
+      title={`Revoke the role ${showName(role)} from ${showName(name)}?`}
       verb="Revoke role"
       isDangerous
       read={(signal) => loadAccount(name, signal)}

@@ -26,16 +26,37 @@ export class ApiError extends Error {
     super(message);
   }
 
-  /** Whether the same request may succeed later. A write that failed so may have been applied. */
+  /** Whether the same request may succeed later. */
   get isTransient(): boolean {
     return this.kind === "disconnected" || this.kind === "unavailable";
+  }
+
+  /** Whether the request needs a new login or a new session. */
+  get needsLogin(): boolean {
+    return this.kind === "login" || this.kind === "session";
+  }
+
+  /** Whether a write that has failed so may have been applied nevertheless. */
+  get isOutcomeOpen(): boolean {
+    return (this.isTransient || this.kind === "full") && !isRejection(this);
   }
 }
 
 const DEADLINE_EXCEEDED = 4;
 const PERMISSION_DENIED = 7;
 const UNAVAILABLE = 14;
-const UNAUTHENTICATED = 16;
+export const UNAUTHENTICATED = 16;
+
+/** The gRPC codes with which a server rejects a write before it applies the write. */
+const REJECTIONS = new Set([3, 5, 7, 9, 11, UNAUTHENTICATED]);
+
+/**
+ * Whether a failed write is known to have had no effect. A timeout or a lost connection leaves that
+ * open, and so does a full database: etcd may apply the write that raises the alarm.
+ */
+export function isRejection(error: unknown): boolean {
+  return error instanceof ApiError && REJECTIONS.has(error.code);
+}
 
 export interface ErrorBody {
   code?: number;

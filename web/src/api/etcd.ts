@@ -100,6 +100,7 @@ export const watchResponse = message({
   canceled: bool,
   compact_revision: int,
   cancel_reason: text,
+  fragment: bool,
   events: list(event),
 });
 export type WatchResponse = Decoded<typeof watchResponse>;
@@ -135,6 +136,8 @@ export const member = message({
   clientURLs: list(text),
   isLearner: bool,
 });
+
+export const membersResponse = message({ header, members: list(member) });
 
 export const status = message({
   header,

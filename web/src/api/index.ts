@@ -33,7 +33,7 @@ export const api = {
   revokeLease: unary<{ ID: bigint }>("v3/lease/revoke")(etcd.emptyResponse),
   grantLease: unary<{ TTL: number }>("v3/lease/grant")(etcd.grantResponse),
 
-  members: unary<{ linearizable: boolean }>("v3/cluster/member/list")(etcd.emptyResponse),
+  members: unary<{ linearizable: boolean }>("v3/cluster/member/list")(etcd.membersResponse),
 
   authenticate: unary<{ name: string; password: string }>("v3/auth/authenticate")(
     etcd.authenticateResponse,

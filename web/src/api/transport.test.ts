@@ -35,18 +35,33 @@ test("errors are classified by what the page must do", async () => {
     [404, "Not Found", "failed"],
   ] as const;
   for (const [status, body, kind] of cases) {
+    connection.update({ needsLogin: false, needsSession: false });
     answer(body, status);
     await assert.rejects(api.range({ key }), { kind });
+    const { needsLogin, needsSession } = connection.get();
+    assert.deepEqual([needsLogin, needsSession], [kind === "login", kind === "session"]);
   }
-  assert.ok(connection.get().needsLogin && connection.get().needsSession);
 });
 
-test("the failure of a replaced token does not ask for another login", async () => {
+test("a request that a replaced token has failed is repeated with the new one", async () => {
   answer('{"code":16,"message":"etcdserver: invalid auth token"}', 401);
   const pending = api.range({ key });
   credentials.token = "new";
-  await assert.rejects(pending, { isTransient: true });
+  answer('{"count":"3"}');
+  assert.equal((await pending).count, 3);
   assert.ok(!connection.get().needsLogin);
+});
+
+test("after the end of a login, a stream delivers nothing, and no request is sent", async () => {
+  const start = (controller: ReadableStreamDefaultController) =>
+    controller.enqueue(utf8('{"result":{}}\n{"result":{}}\n'));
+  const fetch = answer(new ReadableStream({ start }));
+  const messages = api.watch({ key });
+  await messages.next();
+  connection.update({ needsLogin: true });
+  await assert.rejects(messages.next(), { kind: "login" });
+  await assert.rejects(api.range({ key }), { kind: "login", isOutcomeOpen: false });
+  assert.equal(fetch.mock.callCount(), 1);
 });
 
 test("a network failure disconnects, a cancellation does not, and an answer reconnects", async () => {

@@ -1,9 +1,17 @@
 // Sends requests to the server that served the page, and tracks whether it accepts them.
+//
+// Invariant: once a login or a session is known to have ended, streams deliver nothing more, and
+// only requests that start a new one are sent. etcd would keep an open watch running.
 import { createStore } from "../lib/store.ts";
 import { encode, type Decoder } from "./decode.ts";
-import { ApiError, errorFromBody, type ErrorBody } from "./error.ts";
+import { ApiError, errorFromBody, UNAUTHENTICATED, type ErrorBody } from "./error.ts";
 
-export const credentials = { session: "none", token: "" };
+export const credentials = {
+  session: "none",
+  token: "",
+  /** Logs in again, if the tab still has the password. */
+  renew: undefined as (() => Promise<void>) | undefined,
+};
 
 export const connection = createStore({
   isDisconnected: false,
@@ -11,9 +19,28 @@ export const connection = createStore({
   isProxied: false,
   needsSession: false,
   needsLogin: false,
+  /** Whether the login has ended because users or roles changed, which outdates every JWT. */
+  isLoginOutdated: false,
+  /** Whether the member leaves the regular request for its status unanswered. */
+  isSilent: false,
+  hasNoLeader: false,
   /** Increases after a login or a reconnection. Loads that failed are then repeated. */
   epoch: 0,
 });
+
+const LOGIN_PATHS = ["session", "v3/auth/authenticate"];
+
+let renewal: Promise<void> | undefined;
+
+export function isLocked({ needsSession, needsLogin } = connection.get()): boolean {
+  return needsSession || needsLogin;
+}
+
+function refuseIfLocked() {
+  if (!isLocked()) return;
+  const kind = connection.get().needsSession ? "session" : "login";
+  throw new ApiError(kind, `the ${kind} has ended`, UNAUTHENTICATED);
+}
 
 export async function call<T>(
   path: string,
@@ -36,6 +63,9 @@ export async function* stream<T>(
   const response = await post(path, request, signal);
   if (!response.body) return;
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  // Cancelling fails if the stream is already broken, which the loop reports.
+  const cancel = () => void reader.cancel().catch(() => undefined);
+  const unsubscribe = connection.subscribe(() => isLocked() && cancel());
   try {
     let partial = "";
     for (;;) {
@@ -47,15 +77,16 @@ export async function* stream<T>(
       lines[0] = partial + lines[0];
       partial = lines.pop() ?? "";
       for (const line of lines.filter((line) => line.trim())) {
+        refuseIfLocked();
         const { result, error } = parseLine(line);
         if (error) throw noteError(errorFromBody(error), token);
         yield decode(result);
       }
-      if (value === undefined) return;
+      if (value === undefined) return refuseIfLocked();
     }
   } finally {
-    // Cancelling fails if the stream is already broken, which the loop has reported.
-    reader.cancel().catch(() => undefined);
+    unsubscribe();
+    cancel();
   }
 }
 
@@ -74,11 +105,33 @@ function parseLine(line: string): { result?: unknown; error?: ErrorBody } {
 export function noteError(error: ApiError, token: string): ApiError {
   if (error.kind === "session") connection.update({ needsSession: true });
   if (error.kind !== "login") return error;
-  if (token !== credentials.token) {
-    return new ApiError("unavailable", "the request was sent before the last login");
+  if (token !== credentials.token) return supersededLogin();
+  const isLoginOutdated = error.message === "revision of auth store is old";
+  const end = () => connection.update({ needsLogin: true, isLoginOutdated });
+  if (isLoginOutdated && credentials.renew) {
+    renewal ??= credentials
+      .renew()
+      .catch(end)
+      .finally(() => (renewal = undefined));
+    return supersededLogin();
   }
-  connection.update({ needsLogin: true });
+  if (!isLocked()) end();
   return error;
+}
+
+const supersededLogin = () =>
+  new ApiError("unavailable", "the request was sent before the last login", UNAUTHENTICATED);
+
+/**
+ * Fails at once with "no leader" if that is so. It needs no login, whereas a member without a quorum
+ * takes seconds to refuse any other request of an unknown user. Only streams ask for a leader
+ * through `quorate console`.
+ */
+export async function requireLeader(signal: AbortSignal) {
+  const request = { create_request: { key: Uint8Array.of(0) } };
+  const response = await send("v3/watch", request, { "Grpc-Metadata-Hasleader": "true" }, signal);
+  if (!response.ok) throw await readError(response);
+  await response.body?.cancel();
 }
 
 export async function getJson(path: string): Promise<unknown> {
@@ -89,17 +142,36 @@ export async function getJson(path: string): Promise<unknown> {
   return response.json();
 }
 
-async function post(path: string, request: object, signal?: AbortSignal): Promise<Response> {
-  const { session, token } = credentials;
-  const headers: Record<string, string> = {
+async function post(
+  path: string,
+  request: object,
+  signal?: AbortSignal,
+  mayRepeat = true,
+): Promise<Response> {
+  const isLogin = LOGIN_PATHS.includes(path);
+  if (!isLogin && renewal) await renewal;
+  if (!isLogin) refuseIfLocked();
+  // The cluster would reject a login that carried an expired token.
+  const token = isLogin ? "" : credentials.token;
+  const response = await send(path, request, token ? { Authorization: token } : {}, signal);
+  if (response.ok) return response;
+  const refusal = await readError(response);
+  if (isLogin && refusal.kind === "login") throw refusal;
+  const error = noteError(refusal, token);
+  // A request whose token was refused has had no effect, so the new token may repeat it.
+  if (error !== refusal && mayRepeat) return post(path, request, signal, false);
+  throw error;
+}
+
+async function send(path: string, request: object, more: object, signal?: AbortSignal) {
+  const headers = {
     "Content-Type": "application/json",
-    "X-Console-Session": session,
+    "X-Console-Session": credentials.session,
+    ...more,
   };
-  if (token) headers.Authorization = token;
   const options = { method: "POST", headers, body: encode(request), signal };
   const response = await overNetwork(fetch(path, options), signal);
   noteAnswer();
-  if (!response.ok) throw noteError(await readError(response), token);
   return response;
 }
 

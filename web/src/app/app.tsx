@@ -1,19 +1,19 @@
 // Decides what the window shows: a request for a session, the login form, or a page.
 import { useEffect } from "preact/hooks";
-import { connection, getJson } from "../api/transport.ts";
+import { connection, getJson, isLocked } from "../api/transport.ts";
 import { RETRY_MS, useLoad } from "../lib/load.ts";
 import { startSession, useSession } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
 import { Failure, Loading } from "../ui/index.ts";
 import { useIdentity } from "./identity.ts";
 import { Layout } from "./layout.tsx";
-import { ExpiredDialog, Gate, LoginForm, SessionHelp } from "./login.tsx";
+import { Gate, LoginGate, SessionGate } from "./login.tsx";
 import "./app.css";
 
 export function App({ secret }: { secret: string | undefined }) {
   const start = useLoad(() => startSession(secret).then(() => true), []);
-  const { needsSession, needsLogin } = useStore(connection);
-  const { loginName } = useSession();
+  const state = useStore(connection);
+  const { user, visitor } = useSession();
   if (start.error) {
     return (
       <Gate title="The console cannot start">
@@ -22,25 +22,13 @@ export function App({ secret }: { secret: string | undefined }) {
     );
   }
   if (!start.data) return <Loading />;
-  if (needsSession) {
-    return (
-      <Gate title="Open a new link">
-        <SessionHelp />
-      </Gate>
-    );
-  }
-  if (needsLogin && !loginName) {
-    return (
-      <Gate title="Log in">
-        <LoginForm />
-      </Gate>
-    );
-  }
-  // The page stays mounted while a token is renewed, so that an unsaved edit is not lost.
+  // Behind a gate the page stays mounted, so that its user loses no draft. Whoever logs in first
+  // gets a new page.
+  const isKept = !state.needsLogin || user !== "";
   return (
     <>
-      <Connected key={loginName} />
-      {needsLogin && <ExpiredDialog />}
+      {state.needsSession ? <SessionGate /> : state.needsLogin && <LoginGate />}
+      <div hidden={isLocked(state)}>{isKept && <Connected key={visitor} />}</div>
     </>
   );
 }

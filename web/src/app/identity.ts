@@ -1,7 +1,8 @@
 // Finds out who the user is and what they may do, and keeps that up to date.
 import { useLayoutEffect } from "preact/hooks";
-import { loadAccount } from "../access/load.ts";
-import { api } from "../api/index.ts";
+import { type Account, loadAccount } from "../access/load.ts";
+import { ROOT } from "../access/rules.ts";
+import { api, toApiError } from "../api/index.ts";
 import { connection, credentials } from "../api/transport.ts";
 import { useBackgroundLoad } from "../lib/load.ts";
 import { ownAccount } from "../lib/rights.ts";
@@ -13,7 +14,9 @@ const REFRESH_MS = 30_000;
 /** Only the cluster knows the user's name if a certificate or a flag identifies the user. */
 async function identify(signal: AbortSignal) {
   try {
-    const { user, is_auth_enabled, header, members } = await api.overview({}, signal);
+    const { user: named, is_auth_enabled, header, members } = await api.overview({}, signal);
+    // After a restart, `quorate console` cannot tell whose token of etcd the browser has.
+    const user = named || (is_auth_enabled ? session.get().loginName : "");
     session.update({ user });
     // etcdctl cannot use the address of an HTTP proxy.
     const url = members.find(({ member }) => member.ID === header.member_id)?.member.clientURLs[0];
@@ -21,10 +24,28 @@ async function identify(signal: AbortSignal) {
       setMemberEndpoint(url);
     // A client certificate without a common name is accepted, but has no permissions.
     if (is_auth_enabled && !user && !credentials.token) connection.update({ needsLogin: true });
-    ownAccount.update({ account: user ? await loadAccount(user, signal) : undefined });
+    const account = user ? await loadAccount(user, signal) : undefined;
+    ownAccount.update({ account });
+    if (account && credentials.token) await checkToken(account, signal);
+  } catch (thrown) {
+    const { kind, message } = toApiError(thrown);
+    // A JWT outlives its user.
+    if (message === "user name not found") connection.update({ needsLogin: true });
+    // Without a quorum the rights stay as they were, because root then needs the snapshot.
+    const isRefused = session.get().user && (kind === "refused" || kind === "failed");
+    if (isRefused && !signal.aborted) ownAccount.update({ account: { roles: [], grants: [] } });
+    throw thrown;
   } finally {
     if (!signal.aborted) ownAccount.update({ isLoading: false });
   }
+}
+
+/** Only a request for keys shows that a JWT is outdated, and an open watch makes none. */
+async function checkToken({ roles, grants }: Account, signal: AbortSignal) {
+  const readable = grants.find(({ permType }) => permType !== "WRITE")?.key;
+  const key = roles.includes(ROOT) ? Uint8Array.of(0) : readable;
+  // The transport acts on a refused token. Any other error says nothing about the login.
+  if (key) await api.range({ key, count_only: true, serializable: true }, signal).catch(() => 0);
 }
 
 export function useIdentity() {

@@ -7,9 +7,9 @@ import { logOut, useSession } from "../lib/session.ts";
 import { shortcuts, useShortcut } from "../lib/shortcuts.ts";
 import { useStore } from "../lib/store.ts";
 import { Badge, Bytes, Dialog, Empty, Notice, Page } from "../ui/index.ts";
-import { LateFailures } from "../ui/late-failures.tsx";
-import { AlarmBanner } from "./alarms.tsx";
+import { LateAnswers } from "../ui/late-answers.tsx";
 import { PAGES, type PageEntry } from "./pages.ts";
+import { StatusBanners } from "./status.tsx";
 import { ThemeSwitch } from "./theme.tsx";
 
 export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
@@ -51,8 +51,8 @@ export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
             does not answer, so this page may be out of date. The console reconnects by itself.
           </Notice>
         )}
-        <AlarmBanner />
-        <LateFailures />
+        <StatusBanners />
+        <LateAnswers />
       </header>
       <main id="content" data-page={page} ref={main} tabIndex={-1}>
         <Content key={page} entry={current} />

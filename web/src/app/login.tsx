@@ -1,13 +1,20 @@
 // What the console shows until it has a session and a user.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
+import { connection } from "../api/transport.ts";
 import { useAction } from "../lib/load.ts";
 import { logIn, logOut, useSession } from "../lib/session.ts";
-import { Dialog, ErrorNotice, Field } from "../ui/index.ts";
+import { useStore } from "../lib/store.ts";
+import { ErrorNotice, Field } from "../ui/index.ts";
 import { Brand } from "./layout.tsx";
+import { NoQuorum, useHasNoLeader } from "./status.tsx";
 
 export function Gate({ title, children }: { title: string; children: ComponentChildren }) {
-  useEffect(() => void (document.title = `${title} – Quorate`), [title]);
+  useEffect(() => {
+    const previous = document.title;
+    document.title = `${title} – Quorate`;
+    return () => void (document.title = previous);
+  }, [title]);
   return (
     <main class="gate stack">
       <Brand />
@@ -19,23 +26,24 @@ export function Gate({ title, children }: { title: string; children: ComponentCh
   );
 }
 
-export function SessionHelp() {
+export function SessionGate() {
   return (
-    <>
+    <Gate title="Open a new link">
       <p>This browser has no session with the console. Each link works only once.</p>
       <p>
         Press <kbd>Enter</kbd> in the terminal that runs <code>quorate console</code>, and open the
-        link that it prints.
+        link that it prints. If you do not reload this tab, it keeps your unsaved work.
       </p>
-    </>
+    </Gate>
   );
 }
 
-export function LoginForm() {
+function LoginForm() {
   const { endpoints, loginName } = useSession();
   const name = useRef<HTMLInputElement>(null);
   const password = useRef<HTMLInputElement>(null);
   const action = useAction();
+  const hasNoLeader = useHasNoLeader(true);
   useEffect(() => (loginName ? password : name).current?.focus(), []);
   const submit = (event: Event) => {
     event.preventDefault();
@@ -44,6 +52,7 @@ export function LoginForm() {
   return (
     <form class="stack" onSubmit={submit}>
       <p class="muted">The cluster at {endpoints.join(", ")} requires a user.</p>
+      {hasNoLeader && <NoQuorum />}
       <Field label="User">
         <input ref={name} defaultValue={loginName} autocomplete="username" required />
       </Field>
@@ -64,13 +73,23 @@ export function LoginForm() {
   );
 }
 
-export function ExpiredDialog() {
+export function LoginGate() {
+  const { user, loginName } = useSession();
+  const { isLoginOutdated } = useStore(connection);
   return (
-    <Dialog title="Your login has expired" onClose={() => undefined}>
+    <Gate title={user ? "Your login has ended" : "Log in"}>
+      {user && (
+        <p>
+          {isLoginOutdated && "Users or roles have changed, which ends every login with a JWT. "}
+          Log in as the same user to continue where you were.
+        </p>
+      )}
       <LoginForm />
-      <button class="quiet" onClick={logOut}>
-        Log out
-      </button>
-    </Dialog>
+      {loginName && (
+        <button class="quiet" onClick={logOut}>
+          Log out
+        </button>
+      )}
+    </Gate>
   );
 }

@@ -1,10 +1,10 @@
 // Implements the page's reads and writes with the API.
 
 import { api, type Compare, type KeyValue, type Operation } from "../api/index.ts";
-import { prefixEnd, prefixRange } from "../lib/bytes.ts";
+import { prefixEnd } from "../lib/bytes.ts";
 import { type Key, keyBytes, toKey } from "./key.ts";
 import { browse } from "./quorum.ts";
-import type { Entry, Guard, Store, Write } from "./store.ts";
+import type { Entry, Guard, Span, Store, Write } from "./store.ts";
 import type { Lister } from "./tree/model.ts";
 
 function toEntry(kv: KeyValue): Entry {
@@ -12,20 +12,22 @@ function toEntry(kv: KeyValue): Entry {
   return { key: toKey(kv.key), value, version, lease, createRevision, modRevision };
 }
 
+function toRange({ from, to }: Span) {
+  return { key: keyBytes(from), range_end: keyBytes(to) };
+}
+
 function toCompare(guard: Guard): Compare {
   if ("key" in guard) {
     const key = keyBytes(guard.key);
     return { key, target: "MOD", result: "EQUAL", mod_revision: guard.revision };
   }
-  const range = prefixRange(keyBytes(guard.prefix));
+  const range = toRange(guard);
   return { ...range, target: "MOD", result: "LESS", mod_revision: guard.revisionMax + 1 };
 }
 
 function toOperation(write: Write): Operation {
   if ("delete" in write) return { request_delete_range: { key: keyBytes(write.delete) } };
-  if ("deletePrefix" in write) {
-    return { request_delete_range: prefixRange(keyBytes(write.deletePrefix)) };
-  }
+  if ("deleteSpan" in write) return { request_delete_range: toRange(write.deleteSpan) };
   const lease = write.lease === "keep" ? { ignore_lease: true } : { lease: write.lease };
   return { request_put: { key: keyBytes(write.put), value: write.value, ...lease } };
 }
@@ -43,9 +45,9 @@ export const cluster: Store = {
   },
   async commit(guards, writes) {
     const request = { compare: guards.map(toCompare), success: writes.map(toOperation) };
-    const { succeeded, responses } = await api.txn(request);
+    const { header, succeeded, responses } = await api.txn(request);
     const deleted = responses.reduce((sum, r) => sum + (r.response_delete_range?.deleted ?? 0), 0);
-    return succeeded ? { deleted } : undefined;
+    return succeeded ? { deleted, revision: header.revision } : undefined;
   },
 };
 

@@ -16,7 +16,8 @@ function quoted(bytes: Key): string {
 
 function operationLine(write: Write): string {
   if ("delete" in write) return `del -- ${quoted(write.delete)}`;
-  if ("deletePrefix" in write) return `del --prefix -- ${quoted(write.deletePrefix)}`;
+  if ("deleteSpan" in write)
+    return `del -- ${quoted(write.deleteSpan.from)} ${quoted(write.deleteSpan.to)}`;
   const { lease } = write;
   const flag = lease === "keep" ? " --ignore-lease" : lease ? ` --lease=${formatId(lease)}` : "";
   return `put${flag} -- ${quoted(write.put)} ${quoted(toKey(write.value))}`;

@@ -3,7 +3,7 @@
 // The URL holds the view, the selected key or prefix, and the separator. The dialogs belong to the
 // page, so that they outlive the view that opened them.
 
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { navigate, setParams, useRoute } from "../lib/router.ts";
 import { useSession } from "../lib/session.ts";
 import { useShortcut } from "../lib/shortcuts.ts";
@@ -91,9 +91,16 @@ export function KeysPage() {
     if (view !== "search") navigate(viewLink("search"));
     document.getElementById("key-pattern")?.focus();
   });
+  const open = useRef<Task>(undefined);
+  useLayoutEffect(() => {
+    open.current = task;
+    return () => (open.current = undefined);
+  }, [task]);
   const onEnd: DialogProps["onEnd"] = (written) => {
-    begin(undefined);
     refresh();
+    // An answer may come after its dialog was closed, and must not end what the user does now.
+    if (open.current !== task) return;
+    begin(undefined);
     if (!written || ("key" in written && written.key === key)) return;
     const [name, target] = "key" in written ? ["key", written.key] : ["prefix", written.prefix];
     navigate(pageLink(separator, { [name]: keyBytes(target) }));

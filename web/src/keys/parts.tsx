@@ -106,7 +106,7 @@ export function TaskButton({ task, obstacle, children, class: className }: TaskB
   const outage = useIsStale() && task.kind !== "export" && "A change needs a quorum.";
   const reason = taskObstacle(useRights(), task) ?? (outage || obstacle || undefined);
   return (
-    <button class={className} disabled={!!reason} title={reason} onClick={() => begin(task)}>
+    <button class={className} disabled={!!reason} title={reason} onClick={() => begin({ ...task })}>
       {children}
     </button>
   );

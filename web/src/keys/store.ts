@@ -18,10 +18,16 @@ export interface KeyGuard {
   revision: number;
 }
 
-export type Guard = KeyGuard | { prefix: Key; revisionMax: number };
+/** The keys from `from` to before `to`. As in the API, a `to` of "\0" means no end. */
+export interface Span {
+  from: Key;
+  to: Key;
+}
+
+export type Guard = KeyGuard | (Span & { revisionMax: number });
 
 export type Write =
-  { put: Key; value: Uint8Array; lease: bigint | "keep" } | { delete: Key } | { deletePrefix: Key };
+  { put: Key; value: Uint8Array; lease: bigint | "keep" } | { delete: Key } | { deleteSpan: Span };
 
 export interface Scan {
   prefix: Key;
@@ -45,18 +51,10 @@ export interface Store {
   /** Reads the keys in one transaction, by default at the latest revision. */
   read(keys: Key[], revision?: number): Promise<(Entry | undefined)[]>;
   /** Applies all writes if all guards hold. Otherwise it applies none, and returns undefined. */
-  commit(guards: Guard[], writes: Write[]): Promise<{ deleted: number } | undefined>;
-}
-
-/** The gRPC codes with which a server rejects a write before it applies the write. */
-const REJECTIONS = new Set<unknown>([3, 5, 7, 9, 11, 16]);
-
-/**
- * Whether a failed write is known to have had no effect. A timeout or a lost connection leaves that
- * open, and so does a full database: etcd may apply the write that raises the alarm.
- */
-export function isRejection(error: unknown): boolean {
-  return error instanceof Error && "code" in error && REJECTIONS.has(error.code);
+  commit(
+    guards: Guard[],
+    writes: Write[],
+  ): Promise<{ deleted: number; revision: number } | undefined>;
 }
 
 /** Whether a write was rejected because it names a lease that has ended. */

@@ -6,13 +6,14 @@ import type { Rights } from "../lib/rights.ts";
 import type { EditRequest } from "./edit/use-edit.ts";
 import { type Key, keyBytes } from "./key.ts";
 import type { Entry } from "./store.ts";
+import type { Undone } from "./undo/past.ts";
 
 export type Task =
   | ({ kind: "edit" } & EditRequest)
   | { kind: "new"; prefix: Key }
   | { kind: "delete"; entry: Entry }
   | { kind: "prefix"; operation: "copy" | "rename" | "delete"; prefix: Key }
-  | { kind: "undo"; prefix: Key; revision: number }
+  | ({ kind: "undo" } & Undone)
   | { kind: "export"; prefix: Key }
   | { kind: "import" };
 

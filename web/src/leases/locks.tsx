@@ -10,7 +10,7 @@ import { Filter } from "../ui/filter.tsx";
 import { Badge, Bytes, Command, Empty, KeyLink, Loaded, Notice, Panel } from "../ui/index.ts";
 import { REFRESH_MS, findLocks, queuePrefix, useLease, usePolled } from "./load.ts";
 import type { LockSearch } from "./load.ts";
-import { CONTENDER_PATTERN, contendedName } from "./model.ts";
+import { CONTENDER_PATTERN, contendedName, nestedName } from "./model.ts";
 import { LeaseLink, Refresh, Remaining } from "./parts.tsx";
 import { RevokeButton, type AskRevoke } from "./revoke.tsx";
 
@@ -105,6 +105,14 @@ export function LockDetails({ name, ask }: { name: Uint8Array; ask: AskRevoke })
   );
 }
 
+function QueueLink({ name }: { name: Uint8Array }) {
+  return (
+    <a href={href("leases", { tab: "locks", name: queuePrefix(name) })}>
+      <Bytes value={name.length ? name : "/"} />
+    </a>
+  );
+}
+
 function Queue({ name, limit, ask }: { name: Uint8Array; limit: number; ask: AskRevoke }) {
   // Clients wait for every older key with the prefix, so keys of any other form count too.
   const range = prefixRange(queuePrefix(name));
@@ -115,29 +123,58 @@ function Queue({ name, limit, ask }: { name: Uint8Array; limit: number; ask: Ask
   );
   const { kvs = [], count = 0 } = queue.data ?? {};
   // Locks and elections have the same keys, but only candidates put a value.
-  const isElection = kvs.some((kv) => contendedName(kv) && kv.value.length > 0);
-  const title = (
-    <a href={href("leases", { tab: "locks", name: queuePrefix(name) })}>
-      <Bytes value={name.length ? name : "/"} />
-    </a>
-  );
+  const own = kvs.filter((kv) => !nestedName(kv, name));
+  const isElection = own.some((kv) => contendedName(kv) && kv.value.length > 0);
+  const waiting = own.filter((kv) => kv !== kvs[0]).length;
+  const further = count - kvs.length;
   const summary = count > 0 && (
     <>
-      <span class="muted">{count > 1 ? `${formatCount(count - 1)} waiting` : "No waiters"}</span>
+      <span class="muted">
+        {further > 0
+          ? `${plural(count - 1, "key")} behind the first`
+          : waiting > 0
+            ? `${waiting} waiting`
+            : "No waiters"}
+      </span>
       <Badge>{isElection ? "Election" : "Lock"}</Badge>
     </>
   );
   return (
-    <Panel flush class="queue" title={title} actions={summary}>
+    <Panel flush class="queue" title={<QueueLink name={name} />} actions={summary}>
       <Loaded load={queue} needs="This view needs permission to read all keys of the lock.">
-        {(data) => <QueueTable queue={data} isElection={isElection} ask={ask} />}
+        {(data) => <QueueTable queue={data} {...{ name, isElection, ask }} />}
       </Loaded>
     </Panel>
   );
 }
 
-function QueueTable(props: { queue: RangeResponse; isElection: boolean; ask: AskRevoke }) {
-  const { queue, isElection, ask } = props;
+interface TableProps {
+  name: Uint8Array;
+  queue: RangeResponse;
+  isElection: boolean;
+  ask: AskRevoke;
+}
+
+/** It offers no revocation, because the key may hold the other lock. */
+function NestedRow({ kv, name }: { kv: KeyValue; name: Uint8Array }) {
+  return (
+    <tr>
+      <th scope="row">
+        <Badge tone="warning">Nested</Badge>
+      </th>
+      <td>
+        <KeyLink value={kv.key} />
+      </td>
+      <td class="number">{formatCount(kv.create_revision)}</td>
+      <td colSpan={3}>
+        Belongs to <QueueLink name={name} />, and blocks later clients here.
+      </td>
+    </tr>
+  );
+}
+
+function QueueTable({ name, queue, isElection, ask }: TableProps) {
+  const waiters = queue.kvs.slice(1).filter((kv) => !nestedName(kv, name));
   if (!queue.kvs.length) return <Empty title="Free">No client holds it or waits for it.</Empty>;
   const first = <Badge tone="good">{isElection ? "Leader" : "Holder"}</Badge>;
   return (
@@ -155,26 +192,33 @@ function QueueTable(props: { queue: RangeResponse; isElection: boolean; ask: Ask
         </tr>
       </thead>
       <tbody>
-        {queue.kvs.map((kv, place) => (
-          <tr key={showBytes(kv.key)}>
-            <th scope="row">{place === 0 ? first : <span class="muted">Waiter {place}</span>}</th>
-            <td>
-              <Contender kv={kv} />
-            </td>
-            <td class="number">{formatCount(kv.create_revision)}</td>
-            {kv.lease === 0n ? (
-              <td colSpan={3}>
-                <Badge tone="warning">No lease</Badge> Later clients wait until this key is deleted.
+        {queue.kvs.map((kv, place) => {
+          const nested = nestedName(kv, name);
+          if (nested) return <NestedRow key={showBytes(kv.key)} kv={kv} name={nested} />;
+          return (
+            <tr key={showBytes(kv.key)}>
+              <th scope="row">
+                {place === 0 ? first : <span class="muted">Waiter {waiters.indexOf(kv) + 1}</span>}
+              </th>
+              <td>
+                <Contender kv={kv} />
               </td>
-            ) : (
-              <LeaseCells id={kv.lease} ask={ask} />
-            )}
-          </tr>
-        ))}
+              <td class="number">{formatCount(kv.create_revision)}</td>
+              {kv.lease === 0n ? (
+                <td colSpan={3}>
+                  <Badge tone="warning">No lease</Badge> Later clients wait until this key is
+                  deleted.
+                </td>
+              ) : (
+                <LeaseCells id={kv.lease} ask={ask} />
+              )}
+            </tr>
+          );
+        })}
         {queue.more && (
           <tr>
             <td colSpan={6} class="muted">
-              and {plural(queue.count - queue.kvs.length, "more waiter")}
+              and {plural(queue.count - queue.kvs.length, "more key")}
             </td>
           </tr>
         )}

@@ -22,6 +22,12 @@ export function contendedName({ key, lease }: Pick<KeyValue, "key" | "lease">) {
   return isContender ? key.subarray(0, -suffix.length) : undefined;
 }
 
+/** The name of the lock or election below `name` that the key belongs to, if there is one. */
+export function nestedName(kv: Pick<KeyValue, "key" | "lease">, name: Uint8Array) {
+  const own = contendedName(kv);
+  return own && own.length > name.length ? own : undefined;
+}
+
 /** Parses an id as etcdctl prints it. A client may have chosen a negative id. */
 export function parseId(text: string): bigint | undefined {
   const [, sign, digits] = /^(-?)(?:0x)?([0-9a-f]+)$/i.exec(text.trim()) ?? [];

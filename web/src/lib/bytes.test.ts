@@ -1,7 +1,7 @@
 // Tests that bytes are shown unambiguously and can be typed back.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isSecret, parseBytes, prefixRange, showBytes, utf8 } from "./bytes.ts";
+import { isSecret, parseBytes, prefixRange, showBytes, showName, utf8 } from "./bytes.ts";
 import { oddByteStrings } from "./odd-bytes.ts";
 
 test("ordinary text is shown as it is", () => {
@@ -23,6 +23,11 @@ test("everything that could be overlooked is escaped", () => {
     ["\u212a", "\\u{212a}"],
   ] as const;
   for (const [text, shown] of cases) assert.equal(showBytes(utf8(text)), shown);
+});
+
+test("a name keeps its backslashes, and shows what is invisible", () => {
+  assert.equal(showName("CORP\\nancy \\\\"), "CORP\\nancy \\\\");
+  assert.equal(showName("a\\\n\u202e"), "a\\\\n\\u{202e}");
 });
 
 test("only the invalid bytes of broken UTF-8 are escaped", () => {

@@ -135,6 +135,24 @@ export function showBytes(bytes: Uint8Array): string {
     .join("");
 }
 
+/** Like `segments`, for a name. Names are typed without escapes, so a backslash stays one. */
+export function nameSegments(name: string): Segment[] {
+  return segments(utf8(name)).flatMap(({ text, isEscape }) =>
+    text
+      .split(/(\\\\)/)
+      .filter(Boolean)
+      .map((part) =>
+        part === "\\\\" ? { text: "\\", isEscape: false } : { text: part, isEscape },
+      ),
+  );
+}
+
+export function showName(name: string): string {
+  return nameSegments(name)
+    .map((segment) => segment.text)
+    .join("");
+}
+
 /** The inverse of `showBytes`. A backslash that starts no escape sequence stands for itself. */
 export function parseBytes(text: string): Uint8Array {
   const parts = text.split(/(\\(?:[\\nrt]|x[0-9a-fA-F]{2}|u\{[0-9a-fA-F]{1,6}\}))/);

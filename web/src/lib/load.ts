@@ -70,6 +70,21 @@ export function useLoad<T>(
   return { data, error, isLoading, reload };
 }
 
+/** A member that works answers a small request much sooner. */
+export const OVERDUE_MS = 3000;
+
+/** Whether `isWaiting` has been true for longer than `limitMs`. */
+export function useIsOverdue(isWaiting: boolean, limitMs = OVERDUE_MS): boolean {
+  const [isOverdue, setOverdue] = useState(false);
+  useLayoutEffect(() => {
+    setOverdue(false);
+    if (!isWaiting) return;
+    const timer = setTimeout(() => setOverdue(true), limitMs);
+    return () => clearTimeout(timer);
+  }, [isWaiting]);
+  return isWaiting && isOverdue;
+}
+
 const background = createStore({ generation: 0 });
 
 /** Repeats the background loads now, after an action that may have changed their results. */
@@ -119,6 +134,6 @@ export function useAction(): Action {
     );
   };
   const { epoch } = useStore(connection);
-  const hasLoggedInSince = state.error?.kind === "login" && state.epoch !== epoch;
+  const hasLoggedInSince = state.error?.needsLogin && state.epoch !== epoch;
   return { run, isRunning: state.isRunning, error: hasLoggedInSince ? undefined : state.error };
 }

@@ -17,6 +17,8 @@ export interface Session {
   user: string;
   /** The name that was entered in the login form, if any. */
   loginName: string;
+  /** Increases when another user takes over the tab. The pages then forget what they hold. */
+  visitor: number;
 }
 
 export const session = createStore<Session>({
@@ -26,6 +28,7 @@ export const session = createStore<Session>({
   command: "etcdctl",
   user: "",
   loginName: "",
+  visitor: 0,
 });
 
 export function useSession(): Session {
@@ -41,33 +44,38 @@ const savedLogin = message({ name: text, token: text });
 
 const SECRET_PREFIX = "#secret=";
 
-export function hasSecret(): boolean {
-  return location.hash.startsWith(SECRET_PREFIX);
-}
-
-/** Removes the one-time secret from the address bar and the history, and returns it. */
-export function takeSecret(): string | undefined {
-  if (!hasSecret()) return undefined;
-  const secret = location.hash.slice(SECRET_PREFIX.length);
-  history.replaceState(null, "", "#/overview");
-  return secret;
+/**
+ * Returns the one-time secret of the fragment `link`, if it has one, and puts `route` into the
+ * address bar and the history instead.
+ */
+export function takeSecret(link: string, route: string): string | undefined {
+  if (!link.startsWith(SECRET_PREFIX)) return undefined;
+  history.replaceState(null, "", route.startsWith("#/") ? route : "#/overview");
+  return link.slice(SECRET_PREFIX.length);
 }
 
 export async function startSession(secret: string | undefined) {
-  const { mode, read_only: isReadOnly } = configuration(await getJson("config.json"));
-  if (mode === "local") {
-    session.update({ mode, isReadOnly });
-    if (secret !== undefined) await redeem(secret);
-    restoreLocalSession();
-    // A new link that is opened in another tab also admits this tab.
-    addEventListener("storage", (event) => event.key === sessionItem() && restoreLocalSession());
-  } else {
-    session.update({ isReadOnly });
-    setMemberEndpoint(location.origin);
-  }
+  await openSession(secret);
+  if (session.get().mode === "member") setMemberEndpoint(location.origin);
+  // A new link that is opened in another tab also admits this tab.
+  addEventListener("storage", ({ key }) => key === sessionItem() && renewSession(undefined));
   const { name, token } = savedLogin(readItem("sessionStorage", loginItem()));
   credentials.token = token;
   session.update({ user: name, loginName: name });
+}
+
+/** Takes up the session of a new link. The page is not loaded again, so a draft survives. */
+export function renewSession(secret: string | undefined) {
+  // This fails only if the server does not answer, which the page then says.
+  openSession(secret).catch(() => undefined);
+}
+
+async function openSession(secret: string | undefined) {
+  const { mode, read_only: isReadOnly } = configuration(await getJson("config.json"));
+  session.update({ mode: mode === "local" ? mode : "member", isReadOnly });
+  if (mode !== "local") return;
+  if (secret !== undefined) await redeem(secret);
+  restoreLocalSession();
 }
 
 export function setMemberEndpoint(url: string) {
@@ -86,19 +94,27 @@ async function redeem(secret: string) {
 
 function restoreLocalSession() {
   const { token, endpoints, command } = localSession(readItem("localStorage", sessionItem()));
-  credentials.session = token || "none";
-  session.update({ endpoints, command: command || "etcdctl" });
-  connection.update({ needsSession: !token, needsLogin: false });
+  if (!token) return connection.update({ needsSession: true });
+  if (token === credentials.session) return;
+  credentials.session = token;
+  // The command names the cluster and the user of the flags.
+  const { command: previous, visitor } = session.get();
+  session.update({ endpoints, command, visitor: visitor + Number(command !== previous) });
+  unlock();
 }
 
+function unlock() {
+  connection.update({ needsSession: false, needsLogin: false, epoch: connection.get().epoch + 1 });
+}
+
+/** The password stays in the tab's memory, because any change of users or roles outdates a JWT. */
 export async function logIn(name: string, password: string) {
-  // The cluster would reject the request if it carried an expired token.
-  credentials.token = "";
   const { token } = await api.authenticate({ name, password });
-  credentials.token = token;
+  Object.assign(credentials, { token, renew: () => logIn(name, password) });
   writeItem("sessionStorage", loginItem(), { name, token });
-  session.update({ user: name, loginName: name });
-  connection.update({ needsLogin: false, epoch: connection.get().epoch + 1 });
+  const { user, visitor } = session.get();
+  session.update({ user: name, loginName: name, visitor: visitor + Number(name !== user) });
+  unlock();
 }
 
 /** Reloads the page, so that nothing that the user has read stays in memory. */

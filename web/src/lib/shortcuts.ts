@@ -1,5 +1,6 @@
 // Keyboard shortcuts. A component registers its own, and the help dialog lists the active ones.
 import { useEffect, useRef } from "preact/hooks";
+import { isLocked } from "../api/transport.ts";
 import { createStore } from "./store.ts";
 
 interface Shortcut {
@@ -26,7 +27,7 @@ export function startShortcuts() {
   let previous = "";
   addEventListener("keydown", (event) => {
     if (event.ctrlKey || event.metaKey || event.altKey || event.defaultPrevented) return;
-    if (isTyping(event) || document.querySelector("dialog[open]")) return;
+    if (isTyping(event) || isLocked() || document.querySelector("dialog[open]")) return;
     const { active } = shortcuts.get();
     const match =
       active.find(({ keys }) => keys === `${previous} ${event.key}`) ??

@@ -1,11 +1,12 @@
 // Shows the changes under a prefix as they happen.
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { api, toApiError, type WatchResponse } from "../api/index.ts";
 import { credentials, noteError } from "../api/transport.ts";
 import { prefixRange, showBytes } from "../lib/bytes.ts";
 import { formatCount, plural } from "../lib/format.ts";
 import { useRights } from "../lib/rights.ts";
 import { hrefWith, setParams, useRoute } from "../lib/router.ts";
+import { useSession } from "../lib/session.ts";
 import { Command, Empty, Failure, Field, Loading, Notice, Panel } from "../ui/index.ts";
 import { ChangeTable } from "./change-table.tsx";
 import { PauseButton, PrefixField, StreamBadge } from "./controls.tsx";
@@ -15,16 +16,28 @@ import { useStream, type Stream } from "./stream.ts";
 /** The table is drawn at this interval, however fast the changes arrive. */
 const DRAW_MS = 250;
 
+/** The feed outlives the page, so that its rows are still there after a look at a key. */
+let current: { subject: string; feed: Feed } | undefined;
+
+async function* watch(prefix: Uint8Array, feed: Feed, signal: AbortSignal) {
+  const { lastPut, nextRevision } = feed;
+  const start = { start_revision: nextRevision, progress_notify: true, fragment: true };
+  if (lastPut) {
+    const request = { key: lastPut.key, revision: lastPut.revision, serializable: true };
+    // The watch itself shows a compaction, a revision in the future, and any outage.
+    const stored = await api.range(request, signal).catch(() => undefined);
+    if (stored) feed.verify(lastPut, stored.kvs[0]);
+  }
+  yield* api.watch({ ...prefixRange(prefix), ...start }, signal);
+}
+
 function useWatch(prefix: Uint8Array, feed: Feed, mayRead: boolean): Stream {
   const [, setDrawn] = useState(0);
   useEffect(() => {
-    const timer = setInterval(() => setDrawn(feed.received), DRAW_MS);
+    const timer = setInterval(() => setDrawn(feed.received + Number(feed.isRewound)), DRAW_MS);
     return () => clearInterval(timer);
   }, [feed]);
-  const open = (signal: AbortSignal) => {
-    const start = { start_revision: feed.nextRevision, progress_notify: true };
-    return mayRead ? api.watch({ ...prefixRange(prefix), ...start }, signal) : undefined;
-  };
+  const open = (signal: AbortSignal) => (mayRead ? watch(prefix, feed, signal) : undefined);
   const receive = (response: WatchResponse) => {
     try {
       feed.receive(response, Date.now());
@@ -40,8 +53,14 @@ export function Changes() {
   const { params, bytes } = useRoute();
   const prefix = bytes("prefix");
   const filter = { text: params.filter ?? "", kind: params.kind ?? "" };
-  const [restarts, setRestarts] = useState(0);
-  const feed = useMemo(() => new Feed(), [params.prefix, restarts]);
+  const subject = `${useSession().visitor} ${params.prefix ?? ""}`;
+  if (current?.subject !== subject) current = { subject, feed: new Feed() };
+  const { feed } = current;
+  const [, setCleared] = useState<Feed>();
+  const clear = () => {
+    current = undefined;
+    setCleared(feed);
+  };
   feed.filter = filter;
   const mayRead = useRights().may("READ", prefixRange(prefix));
   const stream = useWatch(prefix, feed, mayRead);
@@ -49,14 +68,14 @@ export function Changes() {
   const [frozen, setFrozen] = useState<{ feed: Feed; changes: Change[]; matched: number }>();
   const paused = frozen?.feed === feed ? frozen : undefined;
   const toggle = () =>
-    setFrozen(paused ? undefined : { feed, changes: feed.latest(), matched: feed.matched });
-  const changes = filtered(paused?.changes ?? feed.latest(), filter);
+    setFrozen(paused ? undefined : { feed, changes: feed.kept(), matched: feed.matched });
+  const changes = filtered(paused?.changes ?? feed.kept(), filter);
   const status = (
     <>
       <span class="muted">
         {plural(feed.received, "change")} received
         {paused && `, ${formatCount(feed.matched - paused.matched)} new since the pause`}
-        {changes.length === MAX_ROWS && `; the table keeps ${MAX_ROWS}`}
+        {feed.received > MAX_ROWS && `; rows before the newest ${MAX_ROWS} are dropped`}
       </span>
       <StreamBadge stream={stream} isPaused={Boolean(paused)} />
     </>
@@ -68,7 +87,7 @@ export function Changes() {
         <FilterFields filter={filter} />
         <span class="grow" />
         <PauseButton isPaused={Boolean(paused)} toggle={toggle} />
-        <button onClick={() => setRestarts(restarts + 1)}>Clear</button>
+        <button onClick={clear}>Clear</button>
       </div>
       <Gaps feed={feed} />
       <Panel title="Changes" actions={mayRead && status} class="grow" flush>
@@ -127,7 +146,7 @@ function FilterFields({ filter }: { filter: Filter }) {
   );
 }
 
-function Gaps({ feed: { missed, rewoundTo } }: { feed: Feed }) {
+function Gaps({ feed: { missed, isRewound } }: { feed: Feed }) {
   return (
     <>
       {missed && (
@@ -136,10 +155,11 @@ function Gaps({ feed: { missed, rewoundTo } }: { feed: Feed }) {
           {missed.to} were compacted before the console could read them.
         </Notice>
       )}
-      {rewoundTo !== undefined && (
+      {isRewound && (
         <Notice tone="warning">
-          <strong>The member is back at revision {rewoundTo}.</strong> It is catching up, or the
-          cluster was restored. Press Clear to watch from its present state.
+          <strong>The member has gone back to an earlier state.</strong> If the cluster was
+          restored, this list has changes that were undone, and lacks newer ones. Press Clear to
+          start again.
         </Notice>
       )}
     </>

@@ -1,8 +1,10 @@
 // The controls that both views of the Live page have.
 import { useEffect, useRef } from "preact/hooks";
+import { connection } from "../api/transport.ts";
 import { parseBytes } from "../lib/bytes.ts";
 import { setParams, useRoute } from "../lib/router.ts";
 import { useShortcut } from "../lib/shortcuts.ts";
+import { useStore } from "../lib/store.ts";
 import { Badge, Field } from "../ui/index.ts";
 import type { Stream } from "./stream.ts";
 
@@ -37,8 +39,12 @@ export function PauseButton({ isPaused, toggle }: { isPaused: boolean; toggle: (
 }
 
 export function StreamBadge({ stream, isPaused }: { stream: Stream; isPaused: boolean }) {
+  const { isSilent, hasNoLeader } = useStore(connection);
   if (stream.error?.isTransient) return <Badge tone="warning">reconnecting</Badge>;
   if (stream.error) return <Badge tone="bad">stopped</Badge>;
+  // An open stream is silent both when nothing changes and when its member hears nothing.
+  if (hasNoLeader) return <Badge tone="warning">no quorum</Badge>;
+  if (isSilent) return <Badge tone="warning">no answer</Badge>;
   if (isPaused) return <Badge>paused</Badge>;
   return stream.isOpen ? <Badge tone="good">live</Badge> : <Badge>connecting</Badge>;
 }

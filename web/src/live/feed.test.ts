@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { watchResponse } from "../api/etcd.ts";
-import { Feed, MAX_KEY_BYTES, MAX_ROWS, MAX_VALUE_BYTES } from "./feed.ts";
+import { Feed, filtered, MAX_KEY_BYTES, MAX_ROWS, MAX_VALUE_BYTES } from "./feed.ts";
 
 function receive(feed: Feed, revision: number, response: object) {
   feed.receive(watchResponse({ header: { revision }, ...response }), 0);
@@ -23,10 +23,26 @@ test("a watch resumes after the last change that it has delivered", () => {
   ] as const;
   for (const [revision, response, next] of steps) {
     receive(feed, revision, response);
-    assert.deepEqual([feed.nextRevision, feed.rewoundTo], [next, undefined]);
+    assert.deepEqual([feed.nextRevision, feed.isRewound], [next, false]);
   }
   receive(feed, 20, { created: true });
-  assert.deepEqual([feed.nextRevision, feed.rewoundTo], [61, 20]);
+  assert.deepEqual([feed.nextRevision, feed.isRewound], [61, true]);
+  // The restored cluster overtakes the old one.
+  receive(feed, 65, puts(61, 5));
+  assert.ok(feed.isRewound);
+});
+
+test("a revision in fragments is delivered once, wherever the watch breaks", () => {
+  const feed = new Feed();
+  const part = (...keys: string[]) => keys.flatMap((key) => puts(11, 1, key).events);
+  receive(feed, 10, { created: true });
+  receive(feed, 11, { events: part("a", "b"), fragment: true });
+  assert.equal(feed.nextRevision, 11);
+  receive(feed, 12, { created: true });
+  receive(feed, 12, { events: part("a"), fragment: true });
+  receive(feed, 12, { events: [...part("b", "c"), ...puts(12, 1, "d").events] });
+  const keys = feed.kept().map(({ key }) => String.fromCharCode(...key));
+  assert.deepEqual([keys, feed.nextRevision], [["d", "c", "b", "a"], 13]);
 });
 
 test("a compaction is recorded and skipped, and a refusal ends the watch", () => {
@@ -43,7 +59,7 @@ test("a compaction is recorded and skipped, and a refusal ends the watch", () =>
 test("only the start of the newest changes is kept", () => {
   const feed = new Feed();
   receive(feed, 1000, puts(1, 1000, "k".repeat(2000), "v".repeat(2000)));
-  const [newest, ...older] = feed.latest();
+  const [newest, ...older] = feed.kept();
   assert.deepEqual([newest?.revision, older.length + 1, feed.received], [1000, MAX_ROWS, 1000]);
   assert.deepEqual(
     [newest?.key.buffer.byteLength, newest?.value.buffer.byteLength, newest?.valueSize],
@@ -56,5 +72,8 @@ test("a busy key does not push out a rare match", () => {
   feed.filter = { text: "RARE\\r", kind: "" };
   receive(feed, 1, puts(1, 1, "/rare\r"));
   receive(feed, 5001, puts(2, 5000, "/busy"));
-  assert.deepEqual([feed.latest().length, feed.latest()[0]?.revision], [1, 1]);
+  const rows = filtered(feed.kept(), feed.filter);
+  assert.deepEqual([rows.length, rows[0]?.revision], [1, 1]);
+  // What the filter has hidden is there when it is emptied.
+  assert.equal(filtered(feed.kept(), { text: "", kind: "" })[0]?.revision, 5001);
 });

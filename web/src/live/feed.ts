@@ -1,7 +1,7 @@
 // The recent changes under a prefix. Its memory is bounded, whatever the rate and size of changes.
 import { ApiError, errorFromBody } from "../api/error.ts";
-import type { KeyEvent, WatchResponse } from "../api/index.ts";
-import { showBytes } from "../lib/bytes.ts";
+import type { KeyEvent, KeyValue, WatchResponse } from "../api/index.ts";
+import { showBytes, startsWith } from "../lib/bytes.ts";
 
 export const MAX_ROWS = 300;
 export const MAX_KEY_BYTES = 1024;
@@ -38,6 +38,11 @@ function kindOf({ type, kv }: KeyEvent): Change["kind"] {
   return kv.version === 1 ? "create" : "update";
 }
 
+/** Keeps the newest `MAX_ROWS`. A list grows to twice that before it is cut, which is cheap. */
+function append(changes: Change[], change: Change) {
+  if (changes.push(change) >= 2 * MAX_ROWS) changes.splice(0, MAX_ROWS);
+}
+
 export class Feed {
   /** The revision at which the next watch starts, or 0 for the present. */
   nextRevision = 0;
@@ -46,58 +51,82 @@ export class Feed {
   matched = 0;
   /** The first and the last revision whose changes were compacted before they were received. */
   missed: { from: number; to: number } | undefined;
-  /** The revision of the server, if it is before changes that were already received. */
-  rewoundTo: number | undefined;
-  /** The filter applies on arrival. Otherwise a busy key would push out the rare matches. */
+  /** Set once the member is found to lack changes that were already received. */
+  isRewound = false;
+  /** The newest change that wrote a value. */
+  lastPut: Change | undefined;
   filter: Filter = { text: "", kind: "" };
-  /** Oldest first. It grows to twice `MAX_ROWS` before it is cut, which makes adding cheap. */
-  private changes: Change[] = [];
+  /** Both are oldest first. Matches are kept apart, so that a busy key does not push them out. */
+  private readonly all: Change[] = [];
+  private readonly matches: Change[] = [];
+  /** The changes of `nextRevision` that earlier fragments had, and those that a new watch repeats. */
+  private partial = 0;
+  private repeated = 0;
 
   /** Throws if the server has cancelled the watch. */
   receive(response: WatchResponse, time: number) {
-    const { header, events, created } = response;
+    const { header, events, created, fragment } = response;
     if (response.compact_revision > 0) {
       const from = this.missed?.from ?? this.nextRevision;
       this.missed = { from, to: response.compact_revision - 1 };
-      this.nextRevision = response.compact_revision;
+      this.moveTo(response.compact_revision);
       throw new ApiError("unavailable", "the watch fell behind a compaction");
     }
     if (response.canceled) {
       throw errorFromBody({ message: response.cancel_reason || "the watch was cancelled" });
     }
-    this.rewoundTo = header.revision < this.nextRevision - 1 ? header.revision : undefined;
-    for (const event of events) this.add(event, time);
+    this.isRewound ||= header.revision < this.nextRevision - 1;
+    if (created) this.repeated = this.partial;
+    for (const event of events) {
+      this.moveTo(event.kv.mod_revision);
+      if (this.repeated > 0) this.repeated--;
+      else this.add(event, time);
+    }
+    if (fragment) return;
     // The header of a watch that resumes is ahead of the changes that are still to come.
     const isCurrent = created ? this.nextRevision === 0 : events.length === 0;
-    const seen = isCurrent ? header.revision : (events.at(-1)?.kv.mod_revision ?? 0);
-    this.nextRevision = Math.max(this.nextRevision, seen + 1);
+    this.moveTo((isCurrent ? header.revision : (events.at(-1)?.kv.mod_revision ?? 0)) + 1);
+  }
+
+  /** Compares `lastPut` with what the store has at its revision, which a restore may have reused. */
+  verify({ revision, value, valueSize }: Change, stored: KeyValue | undefined) {
+    const isSame = stored?.mod_revision === revision && stored.value.length === valueSize;
+    this.isRewound ||= !isSame || !startsWith(stored.value, value);
+  }
+
+  private moveTo(revision: number) {
+    if (revision > this.nextRevision)
+      [this.nextRevision, this.partial, this.repeated] = [revision, 0, 0];
   }
 
   private add(event: KeyEvent, time: number) {
     const { key, value, mod_revision: revision } = event.kv;
-    const kind = kindOf(event);
-    this.received++;
-    if (!matches(this.filter, kind, key.subarray(0, MAX_KEY_BYTES))) return;
-    this.changes.push({
-      id: ++this.matched,
+    const change = {
+      id: ++this.received,
       time,
       revision,
-      kind,
+      kind: kindOf(event),
       // `slice` copies, so that the rest of a large value can be freed.
       key: key.slice(0, MAX_KEY_BYTES),
       value: value.slice(0, MAX_VALUE_BYTES),
       keySize: key.length,
       valueSize: value.length,
-    });
-    if (this.changes.length >= 2 * MAX_ROWS) this.changes = this.changes.slice(-MAX_ROWS);
+    };
+    this.partial++;
+    if (change.kind !== "delete" && key.length <= MAX_KEY_BYTES) this.lastPut = change;
+    append(this.all, change);
+    if (!matches(this.filter, change.kind, change.key)) return;
+    this.matched++;
+    append(this.matches, change);
   }
 
-  /** The latest changes, newest first. */
-  latest(): Change[] {
-    return this.changes.slice(-MAX_ROWS).reverse();
+  /** The newest changes and the newest that passed a filter, newest first. */
+  kept(): Change[] {
+    const changes = new Set([...this.all.slice(-MAX_ROWS), ...this.matches.slice(-MAX_ROWS)]);
+    return [...changes].sort((a, b) => b.id - a.id);
   }
 }
 
 export function filtered(changes: Change[], filter: Filter): Change[] {
-  return changes.filter(({ kind, key }) => matches(filter, kind, key));
+  return changes.filter(({ kind, key }) => matches(filter, kind, key)).slice(0, MAX_ROWS);
 }

@@ -1,7 +1,7 @@
 // The tables of the Top view.
 import type { ComponentChildren } from "preact";
 import type { SlowRequest, Traffic } from "../api/index.ts";
-import { equalBytes, prefixEnd, showBytes } from "../lib/bytes.ts";
+import { asText, equalBytes, prefixEnd, showBytes } from "../lib/bytes.ts";
 import { formatDuration, formatPercent, formatRate, formatSize } from "../lib/format.ts";
 import { hrefWith } from "../lib/router.ts";
 import { Bytes, Empty, Meter } from "../ui/index.ts";
@@ -26,7 +26,7 @@ export function prefixCell(name: Uint8Array) {
 }
 
 export function userCell(name: Uint8Array) {
-  return name.length ? <Bytes value={name} /> : <span class="muted">No user</span>;
+  return name.length ? <Bytes value={asText(name) ?? name} /> : <span class="muted">No user</span>;
 }
 
 interface Props {

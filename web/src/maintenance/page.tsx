@@ -25,16 +25,21 @@ export function MaintenancePage() {
   const load = useBackgroundLoad(read, REFRESH_MS);
   const { adminObstacle } = useRights();
   const [task, setTask] = useState<Task>();
-  const [report, setReport] = useState("");
+  const [report, setReport] = useState<{ task?: Task; text: string }>();
+  // An alarm returns if its cause remains.
+  const isOutdated = report?.task === "Disarm" && load.data?.alarms.length !== 0;
   const Open = task && DIALOGS[task];
   const offer = (task: Task, obstacle?: string | false) => (
-    <Offer obstacle={adminObstacle ?? obstacle} onClick={() => (setReport(""), setTask(task))}>
+    <Offer
+      obstacle={adminObstacle ?? obstacle}
+      onClick={() => (setReport(undefined), setTask(task))}
+    >
       {task}…
     </Offer>
   );
   return (
     <Page title="Maintenance" actions={<span class="muted">{adminObstacle}</span>}>
-      {report && <Notice tone="good">{report}</Notice>}
+      {report && !isOutdated && <Notice tone="good">{report.text}</Notice>}
       <Loaded load={load}>
         {({ members, alarms }) => (
           <>
@@ -63,7 +68,9 @@ export function MaintenancePage() {
           </>
         )}
       </Loaded>
-      {Open && <Open onClose={() => setTask(undefined)} onDone={setReport} />}
+      {Open && (
+        <Open onClose={() => setTask(undefined)} onDone={(text) => setReport({ task, text })} />
+      )}
     </Page>
   );
 }

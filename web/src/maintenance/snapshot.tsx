@@ -1,5 +1,5 @@
 // Downloads a snapshot. Closing the dialog cancels the transfer.
-import { useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { api } from "../api/index.ts";
 import { download } from "../lib/download.ts";
 import { formatSize } from "../lib/format.ts";
@@ -7,15 +7,25 @@ import { useAction, useLoad } from "../lib/load.ts";
 import { useSession } from "../lib/session.ts";
 import type { Outcome } from "../ui/confirm.tsx";
 import { Command, Dialog, ErrorNotice, Meter, Notice } from "../ui/index.ts";
+import { useClosing } from "../ui/late-answers.tsx";
 import { receiveSnapshot, type Progress } from "./receive.ts";
+
+/** The endpoint of a member that answers. The command takes only one. */
+async function liveEndpoint(endpoints: string[], signal: AbortSignal) {
+  if (endpoints.length < 2) return endpoints[0];
+  const { header, members } = await api.members({ linearizable: false }, signal);
+  const urls = members.find(({ ID }) => ID === header.member_id)?.clientURLs ?? [];
+  // An endpoint may lack its scheme.
+  return endpoints.find((endpoint) => urls.some((url) => url.endsWith(endpoint))) ?? urls[0];
+}
 
 export function SnapshotDialog({ onClose, onDone }: Outcome) {
   const status = useLoad((signal) => api.status({}, signal), []).data;
   const [progress, setProgress] = useState<Progress>();
-  const [endpoint] = useSession().endpoints;
+  const { endpoints } = useSession();
+  const endpoint = useLoad((signal) => liveEndpoint(endpoints, signal), []).data ?? endpoints[0];
   const action = useAction();
-  const closing = useMemo(() => new AbortController(), []);
-  useLayoutEffect(() => () => closing.abort(), []);
+  const closing = useClosing("Download");
   const receive = async () => {
     setProgress(undefined);
     const name = `snapshot-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.db`;

@@ -2,7 +2,7 @@
 import { formatCount, formatId, formatPercent, formatSize } from "../lib/format.ts";
 import { Badge, Meter, type Tone } from "../ui/index.ts";
 import { seriesColor, Swatch } from "./chart.tsx";
-import { quotaFraction, type MemberSummary } from "./summary.ts";
+import { productOf, quotaFraction, type MemberSummary } from "./summary.ts";
 
 const TONES: Record<string, Tone> = {
   healthy: "good",
@@ -26,7 +26,7 @@ export function MemberTable({ members, isStale }: { members: MemberSummary[]; is
           <th>Role</th>
           <th>ID</th>
           <th>Client URL</th>
-          <th>Version</th>
+          <th>Product</th>
           <th class="number">Lag</th>
           <th class="number">Watchers</th>
           <th class="number">Size</th>
@@ -65,11 +65,7 @@ function MemberRow({ of, color, isStale }: { of: MemberSummary; color: string; i
           <div>{url}</div>
         ))}
       </td>
-      <td>
-        {!status && UNKNOWN}
-        {status &&
-          (of.quorate_version ? `Quorate ${of.quorate_version}` : `etcd ${status.version}`)}
-      </td>
+      <td>{productOf(of) ?? UNKNOWN}</td>
       <td class="number" title="Committed log entries that the member has not applied">
         {status ? formatCount(lag) : UNKNOWN}
       </td>

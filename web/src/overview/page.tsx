@@ -1,7 +1,7 @@
 // The Overview page: the health of the cluster, its members, and charts of their activity.
 import { api, type OverviewResponse } from "../api/index.ts";
 import * as format from "../lib/format.ts";
-import { useLoad } from "../lib/load.ts";
+import { OVERDUE_MS, useIsOverdue, useLoad } from "../lib/load.ts";
 import { Command, Loaded, Page, Panel, Stat, type Tone } from "../ui/index.ts";
 import { summarizeBackup } from "./backup.ts";
 import { Chart, seriesColor } from "./chart.tsx";
@@ -9,7 +9,14 @@ import { MemberTable } from "./members.tsx";
 import { Notes, Problems, RecentTrouble } from "./problems.tsx";
 import { addSample, latency, measured, POLL_MS, rate, sizes } from "./samples.ts";
 import type { Measure, Sample } from "./samples.ts";
-import { healthyMembers, isAboutSpace, quotaFraction, summarize, toneOf } from "./summary.ts";
+import {
+  healthyMembers,
+  isAboutSpace,
+  isStillServing,
+  quotaFraction,
+  summarize,
+  toneOf,
+} from "./summary.ts";
 import type { MemberSummary, Summary } from "./summary.ts";
 import "./overview.css";
 
@@ -27,12 +34,14 @@ async function poll(signal: AbortSignal) {
     AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]),
   );
   recorded = addSample(recorded, overview, time);
-  return { overview, samples: recorded };
+  return { overview, samples: recorded, durationMs: Date.now() - time };
 }
 
 export function OverviewPage() {
   const load = useLoad(poll, [], { refreshMs: POLL_MS });
   const overview = load.data?.overview;
+  // A member that hangs delays every answer, so only a further delay casts doubt on the last one.
+  const isOverdue = useIsOverdue(load.isLoading, (load.data?.durationMs ?? 0) + OVERDUE_MS);
   const facts = overview && (
     <span class="muted">
       Cluster <span class="mono">{format.formatId(overview.header.cluster_id)}</span> ·
@@ -41,7 +50,9 @@ export function OverviewPage() {
   );
   return (
     <Page title="Overview" actions={facts}>
-      <Loaded load={load}>{(data) => <Cluster {...data} isStale={Boolean(load.error)} />}</Loaded>
+      <Loaded load={load}>
+        {(data) => <Cluster {...data} isStale={Boolean(load.error)} isOverdue={isOverdue} />}
+      </Loaded>
       <Command of={{ tool: "quorate", run: "cluster status" }} />
     </Page>
   );
@@ -53,24 +64,33 @@ interface Verdict {
   detail: string;
 }
 
-function Cluster(props: { overview: OverviewResponse; samples: Sample[]; isStale: boolean }) {
-  const { overview, samples, isStale } = props;
+interface ClusterProps {
+  overview: OverviewResponse;
+  samples: Sample[];
+  /** Whether the last request has failed, and whether the current one takes too long. */
+  isStale: boolean;
+  isOverdue: boolean;
+}
+
+function Cluster({ overview, samples, isStale, isOverdue }: ClusterProps) {
   const summary = summarize(overview);
   const lastSeen = `Last answer at ${format.formatTime(samples.at(-1)?.time ?? 0)}`;
-  const detail = healthyMembers(summary);
-  const health: Verdict = isStale
-    ? { tone: "neutral", title: "Unknown", detail: lastSeen }
-    : {
-        tone: toneOf(summary.findings) ?? (summary.title === "Healthy" ? "good" : "neutral"),
-        title: summary.title,
-        detail,
-      };
+  const isServing = isStillServing(summary) && overview.alarms.length === 0;
+  const detail = healthyMembers(summary) + (isServing ? "; requests are still served" : "");
+  const health: Verdict =
+    isStale || isOverdue
+      ? { tone: "neutral", title: "Unknown", detail: lastSeen }
+      : {
+          tone: toneOf(summary.findings) ?? (summary.title === "Healthy" ? "good" : "neutral"),
+          title: summary.title,
+          detail,
+        };
   return (
     <>
       <Figures summary={summary} health={health} />
       {!isStale && <Problems diagnosis={summary} />}
       <Panel title="Members" flush>
-        <MemberTable members={summary.members} isStale={isStale} />
+        <MemberTable members={summary.members} isStale={isStale || isOverdue} />
       </Panel>
       {!isStale && <RecentTrouble diagnosis={summary} />}
       <Charts members={summary.members} samples={samples} />

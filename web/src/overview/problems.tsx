@@ -72,6 +72,7 @@ function Lines({ title, lines }: { title: string; lines: string[] }) {
 }
 
 function Card({ headline, root, findings }: Incident) {
+  const { adminObstacle } = useRights();
   const first = root.remedy.slice(0, 1).filter(({ is_last_resort }) => !is_last_resort);
   return (
     <Notice tone={toneOf(findings)}>
@@ -82,7 +83,12 @@ function Card({ headline, root, findings }: Incident) {
           {root.cause}
         </div>
         {isAboutSpace(headline) && (
-          <a href={href("keys", { view: "space" })}>See what takes the space</a>
+          <div class="row">
+            <a href={href("keys", { view: "space" })}>See what takes the space</a>
+            {!adminObstacle && (
+              <a href={href("maintenance")}>Compact or disarm under Maintenance</a>
+            )}
+          </div>
         )}
         <Steps steps={first} start={1} />
         <Requirements steps={first} />

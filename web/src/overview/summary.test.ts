@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { healthyMembers } from "./summary.ts";
+import { overviewResponse } from "../api/explorer.ts";
+import { healthyMembers, productOf } from "./summary.ts";
 
 test("healthy replicas are counted apart from the voters", () => {
   const count = (...others: [string, string][]) =>
@@ -13,4 +14,11 @@ test("healthy replicas are counted apart from the voters", () => {
     });
   assert.equal(count(["learner", "healthy"], ["replica", "no leader"]), "2 of 3 voters healthy");
   assert.equal(count(["replica", "healthy"]), "2 of 3 voters and 1 replica healthy");
+});
+
+test("each member is named with its product and release", () => {
+  const status = { version: "3.7.5" };
+  const releases = ["2.0.0", "unknown", ""].map((quorate_version) => ({ status, quorate_version }));
+  const { members } = overviewResponse({ members: [...releases, {}] });
+  assert.deepEqual(members.map(productOf), ["Quorate 2.0.0", "Quorate", "etcd 3.7.5", undefined]);
 });

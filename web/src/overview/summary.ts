@@ -1,6 +1,6 @@
 // Prepares the overview for display. All verdicts come from the server's diagnosis.
 import type { Diagnosis, Finding, MemberState, OverviewResponse } from "../api/index.ts";
-import { showBytes, utf8 } from "../lib/bytes.ts";
+import { showName } from "../lib/bytes.ts";
 import { compareNames, formatId, plural } from "../lib/format.ts";
 import type { Tone } from "../ui/index.ts";
 
@@ -20,7 +20,7 @@ export interface Summary extends Diagnosis {
 export function summarize(overview: OverviewResponse): Summary {
   const members = overview.members.map((state) => ({
     ...state,
-    name: showBytes(utf8(state.member.name)) || formatId(state.member.ID),
+    name: showName(state.member.name) || formatId(state.member.ID),
     space: spaceOf(state),
   }));
   members.sort((a, b) => compareNames(a.name, b.name));
@@ -40,6 +40,17 @@ export function healthyMembers({ voters, healthy_voters: healthy, members }: Cou
   );
   if (replicas.length > 0) counts.push(plural(replicas.length, "replica"));
   return `${counts.join(" and ")} healthy`;
+}
+
+/** Whether members have failed, but the others serve all requests. */
+export function isStillServing({ voters, healthy_voters, quorum, leader }: Summary): boolean {
+  return healthy_voters < voters && healthy_voters >= quorum && leader?.condition === "healthy";
+}
+
+/** "Quorate 2.0.0" or "etcd 3.7.5", as `cluster status` says it. */
+export function productOf({ status, quorate_version: release }: MemberState): string | undefined {
+  if (!release) return status && `etcd ${status.version}`;
+  return release === "unknown" ? "Quorate" : `Quorate ${release}`;
 }
 
 export function spaceOf({ status, quota_used: used }: MemberState): MemberSummary["space"] {

@@ -1,19 +1,23 @@
 // Shows stored bytes, with their escape sequences highlighted.
-import { segments, utf8 } from "../lib/bytes.ts";
+import { nameSegments, segments } from "../lib/bytes.ts";
 import { href } from "../lib/router.ts";
 
-/** `limit` is the number of bytes after which the text is cut off. */
-export function Bytes({ value, limit = 4096 }: { value: Uint8Array | string; limit?: number }) {
-  const bytes = typeof value === "string" ? utf8(value) : value;
+function shownPart(bytes: Uint8Array | string, limit: number) {
+  if (typeof bytes === "string") return nameSegments(bytes.slice(0, limit));
   let end = Math.min(limit, bytes.length);
   // Do not cut a character in two.
   while (end > Math.max(0, limit - 3) && ((bytes[end] ?? 0) & 0xc0) === 0x80) end--;
+  return segments(bytes.subarray(0, end));
+}
+
+/** A string is a name, as of a user. `limit` is the length after which the text is cut off. */
+export function Bytes({ value, limit = 4096 }: { value: Uint8Array | string; limit?: number }) {
   return (
     <span class="bytes">
-      {segments(bytes.subarray(0, end)).map(({ text, isEscape }) =>
+      {shownPart(value, limit).map(({ text, isEscape }) =>
         isEscape ? <span class="escape">{text}</span> : text,
       )}
-      {end < bytes.length && <span class="escape">…</span>}
+      {limit < value.length && <span class="escape">…</span>}
     </span>
   );
 }

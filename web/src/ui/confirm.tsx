@@ -2,11 +2,11 @@
 //
 // Invariant: the action runs only if its facts, read again after the click, are those on the screen.
 import type { ComponentChildren } from "preact";
-import { useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { encode } from "../api/decode.ts";
 import { refreshBackground, useAction, useLoad } from "../lib/load.ts";
 import { Dialog } from "./dialog.tsx";
-import { reportLateFailure } from "./late-failures.tsx";
+import { useClosing } from "./late-answers.tsx";
 import { Notice } from "./parts.tsx";
 import { ErrorNotice, Loaded } from "./states.tsx";
 
@@ -42,16 +42,11 @@ export function Confirm<Facts extends object>(props: Props<Facts>) {
   const [isApplying, setApplying] = useState(false);
   const form = useRef<HTMLFormElement>(null);
   const formId = useId();
-  const closing = useMemo(() => new AbortController(), []);
-  useLayoutEffect(() => () => closing.abort(), []);
+  const closing = useClosing(props.verb);
   useLayoutEffect(() => {
     // A dangerous dialog keeps the focus on Cancel, so that a repeated Enter does no harm.
     if (!props.isDangerous) form.current?.querySelector<HTMLElement>("input, select")?.focus();
   }, [first.data]);
-  const fail = (thrown: unknown) => {
-    if (closing.signal.aborted) reportLateFailure(props.verb, thrown);
-    throw thrown;
-  };
   const submit = (event: Event) => {
     event.preventDefault();
     if (!facts) return;
@@ -61,7 +56,7 @@ export function Confirm<Facts extends object>(props: Props<Facts>) {
       if (encode([basis(current)]) !== encode([basis(facts)])) return setNewer(current);
       closing.signal.throwIfAborted();
       setApplying(true);
-      props.onDone(await props.apply(facts).catch(fail));
+      props.onDone(await props.apply(facts).catch(closing.fail));
       refreshBackground();
       if (!closing.signal.aborted) onClose();
     });
@@ -95,6 +90,7 @@ export function Confirm<Facts extends object>(props: Props<Facts>) {
       </form>
       {obstacle && <Notice tone="warning">{obstacle}</Notice>}
       <ErrorNotice error={action.error} />
+      {isApplying && action.error?.isOutcomeOpen && <p>The change may have been made.</p>}
     </Dialog>
   );
 }

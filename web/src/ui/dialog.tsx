@@ -1,6 +1,8 @@
 // A modal dialog. The browser traps the focus in it and restores the focus afterwards.
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef } from "preact/hooks";
+import { connection, isLocked } from "../api/transport.ts";
+import { useStore } from "../lib/store.ts";
 
 interface Props {
   title: string;
@@ -15,11 +17,13 @@ interface Props {
 export function Dialog({ title, onClose, isWide, actions, children }: Props) {
   const element = useRef<HTMLDialogElement>(null);
   const titleId = useId();
+  // A modal dialog would block the login form, also while its page is hidden.
+  const isShown = !isLocked(useStore(connection));
   useLayoutEffect(() => {
     const dialog = element.current;
-    dialog?.showModal();
+    if (isShown) dialog?.showModal();
     return () => dialog?.close();
-  }, []);
+  }, [isShown]);
   const onCancel = (event: Event) => {
     // A file input sends this event too, when its picker is dismissed.
     if (event.target !== event.currentTarget) return;
@@ -27,7 +31,7 @@ export function Dialog({ title, onClose, isWide, actions, children }: Props) {
     onClose();
   };
   // Browsers close a dialog on a repeated Escape even if the event is prevented.
-  const reopen = () => element.current?.isConnected && element.current.showModal();
+  const reopen = () => isShown && element.current?.isConnected && element.current.showModal();
   return (
     <dialog
       ref={element}

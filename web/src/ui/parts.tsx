@@ -54,9 +54,14 @@ export function Badge({ tone = "neutral", children }: Toned) {
   return <span class={`badge ${tone}`}>{children}</span>;
 }
 
+/** The content of a dialog scrolls behind its buttons, where an error would go unnoticed. */
+function reveal(notice: HTMLElement | null) {
+  if (notice?.matches("dialog .bad")) notice.scrollIntoView({ block: "nearest" });
+}
+
 export function Notice({ tone = "info", children }: Toned) {
   return (
-    <div class={`notice ${tone}`} role={tone === "bad" ? "alert" : "status"}>
+    <div ref={reveal} class={`notice ${tone}`} role={tone === "bad" ? "alert" : "status"}>
       {children}
     </div>
   );

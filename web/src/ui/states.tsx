@@ -1,8 +1,10 @@
 // What a view shows instead of its data: loading, empty, refused, disconnected or failed.
 import type { ComponentChildren } from "preact";
 import type { ApiError, ErrorKind } from "../api/error.ts";
+import { connection } from "../api/transport.ts";
 import type { Load } from "../lib/load.ts";
 import { href } from "../lib/router.ts";
+import { useStore } from "../lib/store.ts";
 import { Notice } from "./parts.tsx";
 
 export function Loading({ label = "Loading…" }: { label?: string }) {
@@ -45,11 +47,14 @@ interface FailureProps {
 }
 
 export function Failure({ error, needs, retry }: FailureProps) {
+  // The error itself would blame the member, which only waits for the others.
+  const lacksQuorum = useStore(connection).hasNoLeader && error.kind === "unavailable";
   return (
     <div class="state" role="alert">
-      <strong>{TITLES[error.kind]}</strong>
+      <strong>{lacksQuorum ? "No quorum" : TITLES[error.kind]}</strong>
       <div>
-        {sentence(error.message)} {error.kind === "refused" && needs}
+        {lacksQuorum ? "The member has no leader." : sentence(error.message)}{" "}
+        {error.kind === "refused" && needs}
         {error.isTransient && "The console keeps trying."}
       </div>
       {retry && !error.isTransient && (
@@ -91,7 +96,7 @@ interface LoadedProps<T> {
 /** Renders the data of a load, or its state. Old data stays visible during an outage. */
 export function Loaded<T>({ load, needs, children }: LoadedProps<T>) {
   const { data, error, reload } = load;
-  const keepsData = data !== undefined && (error?.isTransient || error?.kind === "login");
+  const keepsData = data !== undefined && (error?.isTransient || error?.needsLogin);
   if (error && !keepsData) return <Failure error={error} needs={needs} retry={reload} />;
   if (data === undefined) return <Loading />;
   return (

@@ -114,6 +114,10 @@ export class Cluster {
     });
   }
 
+  async stopConsoles(): Promise<void> {
+    await Promise.all(this.consoles.map((program) => program.kill()));
+  }
+
   /** The console that a member serves if it has the flag `--enable-console`. */
   memberConsole(index = 0): Site {
     const base = `${this.member(index).url}/console/`;

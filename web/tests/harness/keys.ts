@@ -10,7 +10,7 @@ import { type Api, base64 } from "./api.ts";
 import { settled } from "./browser.ts";
 import { binaries, temporaryDirectory } from "./process.ts";
 
-const editor = (page: Page) => page.getByRole("textbox", { name: "Value" });
+export const editor = (page: Page) => page.getByRole("textbox", { name: "Value" });
 export const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: "detached" });
 
 export async function press(page: Page, ...names: string[]) {

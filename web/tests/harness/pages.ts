@@ -91,10 +91,11 @@ export async function show(page: Page, view: View, api: Api, isRestricted = fals
   for (const text of privileged) assert.ok(!content.includes(text), `${view.name} shows ${text}`);
 }
 
-export async function logIn(page: Page, user: string): Promise<void> {
-  await page.getByLabel("Password").fill(passwordOf(user));
-  await page.getByLabel("User", { exact: true }).fill(user);
-  await page.getByRole("button", { name: "Log in" }).click();
-  await page.getByRole("button", { name: "Log out" }).waitFor();
+export async function logIn(page: Page, user: string, password = passwordOf(user)) {
+  const gate = page.locator(".gate");
+  await gate.getByLabel("Password").fill(password);
+  await gate.getByLabel("User", { exact: true }).fill(user);
+  await gate.getByRole("button", { name: "Log in" }).click();
+  await gate.waitFor({ state: "detached" });
   await settled(page);
 }

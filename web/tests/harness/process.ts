@@ -79,6 +79,11 @@ export class Program {
     return this.child.exitCode;
   }
 
+  /** Makes the program hang, with its connections open, or lets it continue. */
+  setFrozen(isFrozen: boolean): void {
+    this.child.kill(isFrozen ? "SIGSTOP" : "SIGCONT");
+  }
+
   kill(): Promise<void> {
     this.child.kill("SIGKILL");
     return this.closed;
@@ -128,25 +133,19 @@ function required(variable: string, candidates: string[], remedy: string): strin
   throw new Error(given ? `${variable}: ${given} does not exist` : `${remedy}, or set ${variable}`);
 }
 
+function onPath(names: string[], more: string[] = []): string[] {
+  const directories = [...(process.env.PATH ?? "").split(delimiter), ...more];
+  return names.flatMap((name) => directories.map((directory) => join(directory, name)));
+}
+
 export const binaries = {
   quorate: () =>
     required("QUORATE_BIN", [join(ROOT, "target/release/quorate")], "run `cargo build --release`"),
   etcd: () =>
     required("ETCD_BIN", [join(ROOT, "compat/bin/etcd")], "run `go run ./cmd/prepare` in compat/"),
-  nginx: () => {
-    const directories = [...(process.env.PATH ?? "").split(delimiter), "/usr/sbin"];
-    return required(
-      "NGINX_BIN",
-      directories.map((path) => join(path, "nginx")),
-      "install nginx",
-    );
-  },
-  chromium: () => {
-    const directories = (process.env.PATH ?? "").split(delimiter);
-    // The headless shell has the same engine, and needs less CPU time.
-    const candidates = ["chromium-headless-shell", "chromium"].flatMap((name) =>
-      directories.map((directory) => join(directory, name)),
-    );
-    return required("CHROMIUM_BIN", candidates, "install chromium");
-  },
+  nginx: () => required("NGINX_BIN", onPath(["nginx"], ["/usr/sbin"]), "install nginx"),
+  // The headless shell has the same engine, and needs less CPU time.
+  chromium: () =>
+    required("CHROMIUM_BIN", onPath(["chromium-headless-shell", "chromium"]), "install chromium"),
+  firefox: () => required("FIREFOX_BIN", onPath(["firefox-esr", "firefox"]), "install firefox-esr"),
 };

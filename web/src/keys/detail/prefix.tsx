@@ -15,7 +15,11 @@ const ENTRIES_SHOWN = 100;
 
 const COLUMNS = [
   { title: "Keys", ofDirectory: true, cell: (entry: ListEntry) => formatCount(entry.keys) },
-  { title: "Size", ofDirectory: false, cell: (entry: ListEntry) => formatSize(entry.bytes) },
+  {
+    title: "Stored size",
+    ofDirectory: false,
+    cell: (entry: ListEntry) => formatSize(entry.bytes),
+  },
   { title: "Version", ofDirectory: false, cell: (entry: ListEntry) => entry.version },
   { title: "Revision", ofDirectory: false, cell: (entry: ListEntry) => entry.mod_revision },
 ];

@@ -1,5 +1,6 @@
 // The write of one key: which lease the key gets, the transaction, and the equivalent commands.
 
+import { isRejection } from "../../api/error.ts";
 import { api } from "../../api/index.ts";
 import type { Rights } from "../../lib/rights.ts";
 import type { CommandSpec } from "../../lib/shell.ts";
@@ -7,7 +8,7 @@ import { type Attachment, checkLease } from "../attach.ts";
 import { cluster } from "../cluster.ts";
 import { expiringPutCommands, txnCommand } from "../commands.ts";
 import type { Key } from "../key.ts";
-import { type Entry, isRejection, type KeyGuard, type Write } from "../store.ts";
+import type { Entry, KeyGuard, Write } from "../store.ts";
 
 /** A lease that the value had, and that the key does not have now. */
 export interface FormerLease extends Attachment {
@@ -24,7 +25,7 @@ export interface Change {
   ttl?: number;
   former?: FormerLease;
   /** Set if a save failed. `seen` is the version that the edit started from. */
-  conflict?: { seen: Entry | undefined };
+  conflict?: { seen: Entry | undefined; hasLostAnswer: boolean };
 }
 
 /** A key that has a lease keeps it. Any other key gets the lease `id` back, if possible. */

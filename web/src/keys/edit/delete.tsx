@@ -3,9 +3,11 @@
 import { useState } from "preact/hooks";
 import { useAction } from "../../lib/load.ts";
 import { Command, Dialog, ErrorNotice, Notice } from "../../ui/index.ts";
+import { reportLate, useClosing } from "../../ui/late-answers.tsx";
 import { belongsToKubernetes } from "../../values/format.ts";
 import { cluster } from "../cluster.ts";
 import { txnCommand } from "../commands.ts";
+import { showKey } from "../key.ts";
 import { Name } from "../parts.tsx";
 import type { Entry } from "../store.ts";
 
@@ -15,13 +17,22 @@ export function DeleteDialog({ entry, onClose }: { entry: Entry; onClose: () => 
   const [isConflict, setConflict] = useState(false);
   const guards = [{ key: entry.key, revision: entry.modRevision }];
   const writes = [{ delete: entry.key }];
+  const closing = useClosing(`Delete ${showKey(entry.key)}`);
   const confirm = () =>
-    deleting.run(async () =>
-      (await cluster.commit(guards, writes)) ? onClose() : setConflict(true),
-    );
+    deleting.run(async () => {
+      const isDeleted = await cluster.commit(guards, writes).catch(closing.fail);
+      if (closing.signal.aborted) {
+        const outcome = isDeleted ? "was deleted" : "had changed, so that deletion did nothing";
+        reportLate(`${showKey(entry.key)} ${outcome}.`, !isDeleted);
+      }
+      if (isDeleted) onClose();
+      else setConflict(true);
+    });
   const actions = (
     <>
-      <button onClick={onClose}>{isConflict ? "Show the key" : "Cancel"}</button>
+      <button onClick={onClose}>
+        {isConflict ? "Show the key" : deleting.isRunning ? "Close" : "Cancel"}
+      </button>
       <button
         class="primary danger"
         disabled={isConflict}
@@ -47,10 +58,12 @@ export function DeleteDialog({ entry, onClose }: { entry: Entry; onClose: () => 
       <Command of={txnCommand(guards, writes)} />
       {isConflict && (
         <Notice tone="bad">
-          <strong>Nothing was deleted.</strong> The key was changed or deleted after you opened it.
+          <strong>This attempt deleted nothing.</strong> The key was changed or deleted after you
+          opened it.
         </Notice>
       )}
       <ErrorNotice error={deleting.error} needs="You must be allowed to read and write the key." />
+      {deleting.error?.isOutcomeOpen && <p>The key may have been deleted.</p>}
     </Dialog>
   );
 }

@@ -1,7 +1,7 @@
 // Creates, edits or reverts a key: the editor, then a diff, then a transaction that checks the key.
 
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { useLoad } from "../../lib/load.ts";
+import { useIsOverdue, useLoad } from "../../lib/load.ts";
 import { useRights } from "../../lib/rights.ts";
 import { Dialog, ErrorNotice, Field, Loaded, Notice } from "../../ui/index.ts";
 import { belongsToKubernetes } from "../../values/format.ts";
@@ -53,9 +53,15 @@ function Buttons({ edit, onCancel }: { edit: Edit; onCancel: () => void }) {
   return (
     <>
       <button onClick={onCancel}>Cancel</button>
-      {change && <button onClick={edit.back}>Back to the editor</button>}
+      {change && (
+        <button disabled={saving.isRunning} onClick={edit.back}>
+          Back to the editor
+        </button>
+      )}
       {change && merged && (
-        <button onClick={() => edit.merge(change, merged)}>Merge both changes</button>
+        <button disabled={saving.isRunning} onClick={() => edit.merge(change, merged)}>
+          Merge both changes
+        </button>
       )}
       {/* Another element than the button before it, so that a repeated Enter does not confirm. */}
       <button
@@ -75,7 +81,9 @@ function StartedDialog(props: Props & { start: Start }) {
   const edit = useEdit(props, props.start, props.onSaved);
   const { change, syntax } = edit;
   const [isLeaving, setLeaving] = useState(false);
-  useLeaveGuard(edit.isDirty);
+  const isUnfinished = edit.isDirty || edit.mayBeSaved;
+  useLeaveGuard(isUnfinished);
+  const isOverdue = useIsOverdue(edit.saving.isRunning);
   const isNew = !base && !revert;
   const stored = props.start.base?.value ?? revert?.value;
   const isKubernetes = useMemo(() => stored && belongsToKubernetes(stored), [stored]);
@@ -86,15 +94,19 @@ function StartedDialog(props: Props & { start: Start }) {
     [change?.value, change?.conflict, change?.former?.obstacle],
   );
   const onCancel = () => {
-    if (edit.isDirty) setLeaving(!isLeaving);
+    if (isUnfinished) setLeaving(!isLeaving);
     else onClose();
   };
   const leaving = (
     <>
-      <span role="alert">Your changes are not saved.</span>
+      <span role="alert">
+        {edit.mayBeSaved
+          ? "A save has had no answer, so the value may have been saved."
+          : "Your changes are not saved."}
+      </span>
       <button onClick={() => setLeaving(false)}>Keep editing</button>
       <button class="primary danger" onClick={onClose}>
-        Discard
+        {edit.mayBeSaved ? "Close" : "Discard"}
       </button>
     </>
   );
@@ -145,8 +157,13 @@ function StartedDialog(props: Props & { start: Start }) {
         error={edit.saving.error}
         needs="You must be allowed to read and write the key."
       />
-      {(edit.saving.error?.isTransient || edit.saving.error?.kind === "full") && (
-        <p>The value may have been saved. It is safe to save again, which checks the key first.</p>
+      {(isOverdue || (edit.mayBeSaved && !edit.saving.isRunning)) && (
+        <Notice tone="bad">
+          <strong>The value may have been saved.</strong>{" "}
+          {isOverdue
+            ? "No answer has come yet."
+            : "It is safe to save again, which checks the key first."}
+        </Notice>
       )}
     </Dialog>
   );

@@ -11,7 +11,6 @@ import type { Syntax } from "../../values/highlight.ts";
 import { readableText } from "../../values/text.ts";
 import { keyBytes } from "../key.ts";
 import { HiddenSecret } from "../parts.tsx";
-import type { Entry } from "../store.ts";
 import { type Change, commandsOf } from "./change.ts";
 import { LeaseOutcome } from "./lease.tsx";
 
@@ -26,25 +25,30 @@ export function mergedValue({ value, base, conflict }: Change): Uint8Array | und
   return merged === undefined ? undefined : utf8(merged);
 }
 
-function ConflictNotice({ base, seen }: { base?: Entry; seen?: Entry }) {
+function ConflictNotice({ change: { base, conflict } }: { change: Change }) {
   const cause = !base
     ? "Somebody deleted this key meanwhile. Saving creates it again."
-    : seen
+    : conflict?.seen
       ? `Somebody changed this key meanwhile, at revision ${base.modRevision}.`
       : "This key exists already.";
   return (
     <Notice tone="bad">
-      <strong>Nothing was saved.</strong> {cause}
+      <strong>
+        {conflict?.hasLostAnswer ? "This attempt saved nothing." : "Nothing was saved."}
+      </strong>{" "}
+      {cause}
     </Notice>
   );
 }
 
 function SyntaxWarning({ value, syntax }: { value: Uint8Array; syntax: Syntax }) {
+  // An object is compared by its identity, which is cheaper than the content of a large value.
+  const compared = useMemo(() => ({}), [value]);
   const load = useLoad(async () => {
     const text = readableText(value);
     if (syntax === "none" || text === undefined) return undefined;
     return (await import("../../editor/validate.ts")).syntaxError(text, syntax);
-  }, [syntax]);
+  }, [syntax, compared]);
   if (!load.data) return null;
   return (
     <Notice tone="warning">
@@ -81,7 +85,7 @@ export function Review({ change, syntax, isExact, onChange, ...props }: Props) {
   const isHidden = base !== undefined && isSecret(keyBytes(key)) && !isRevealed;
   return (
     <>
-      {conflict && <ConflictNotice base={base} seen={conflict.seen} />}
+      {conflict && <ConflictNotice change={change} />}
       <SyntaxWarning value={value} syntax={syntax} />
       {isHidden ? <HiddenSecret onReveal={() => setRevealed(true)} /> : diffs}
       <p class="muted">

@@ -1,16 +1,19 @@
 // The state of an edit of one key: the draft, the change under review, and the save.
 
 import { useMemo, useState } from "preact/hooks";
+import { isRejection, toApiError } from "../../api/error.ts";
 import { fromDraft, toDraft } from "../../editor/draft.ts";
 import { equalBytes } from "../../lib/bytes.ts";
 import { formatCount } from "../../lib/format.ts";
 import { useAction } from "../../lib/load.ts";
 import { type Rights, useRights } from "../../lib/rights.ts";
+import { reportLate, useClosing } from "../../ui/late-answers.tsx";
 import { decode } from "../../values/format.ts";
 import type { Syntax } from "../../values/highlight.ts";
+import { readableText } from "../../values/text.ts";
 import { readKey } from "../cluster.ts";
 import { type Key, parseKey, showKey } from "../key.ts";
-import { type Entry, isRejection } from "../store.ts";
+import type { Entry } from "../store.ts";
 import { keyObstacle } from "../task.ts";
 import { type Change, commit, formerLease } from "./change.ts";
 
@@ -45,6 +48,11 @@ function syntaxOf(value: Uint8Array): Syntax {
   return formats.find((format) => format === "json" || format === "yaml") ?? "none";
 }
 
+/** A new value has no stored one to go by. This passes over an INI section and a template. */
+function isMeantAsJson(value: Uint8Array): boolean {
+  return /^\s*(\{(?![{%])|\[\s*[[{"\d])/.test(readableText(value) ?? "");
+}
+
 function parseTtl(text: string): number | undefined {
   if (text === "") return undefined;
   const seconds = Number(text);
@@ -70,6 +78,9 @@ export function useEdit({ name, revert }: EditRequest, start: Start, onSaved: (k
   const [problem, setProblem] = useState("");
   const reviewing = useAction();
   const saving = useAction();
+  // Stays set, because no later attempt shows what became of a save without an answer.
+  const [hasLostAnswer, setLostAnswer] = useState(false);
+  const closing = useClosing(`Save ${showKey(change?.key ?? name)}`);
   const lease = revert?.lease || seen?.lease || (start.base?.lease ?? 0n);
 
   const show = async (drafted: Change) => {
@@ -89,25 +100,36 @@ export function useEdit({ name, revert }: EditRequest, start: Start, onSaved: (k
       setProblem(error instanceof Error ? error.message : String(error));
     }
   };
+  /** Returns whether the value is saved. Otherwise the review shows why it is not. */
+  const attempt = async (change: Change) => {
+    try {
+      if (await commit(change)) return true;
+    } catch (error) {
+      if (toApiError(error).isOutcomeOpen) setLostAnswer(true);
+      if (!change.former?.isAttached || !isRejection(error)) throw error;
+      // The lease may have ended, or got another key, since the review.
+      const former = await formerLease(rights, change.former.id, undefined);
+      if (!former?.obstacle) throw error;
+      setChange({ ...change, former });
+      return false;
+    }
+    const base = await readKey(change.key);
+    const lacksLease = (change.ttl ?? change.former?.isAttached) && !base?.lease;
+    if (hasLostAnswer && base && !lacksLease && equalBytes(base.value, change.value)) return true;
+    const former = await formerLease(rights, lease, base);
+    setChange({ ...change, base, former, conflict: { seen, hasLostAnswer } });
+    return false;
+  };
   const save = (change: Change) =>
     saving.run(async () => {
-      try {
-        if (await commit(change)) return onSaved(change.key);
-      } catch (error) {
-        if (!change.former?.isAttached || !isRejection(error)) throw error;
-        // The lease may have ended, or got another key, since the review.
-        const former = await formerLease(rights, change.former.id, undefined);
-        if (!former?.obstacle) throw error;
-        return setChange({ ...change, former });
+      const isSaved = await attempt(change).catch(closing.fail);
+      if (closing.signal.aborted) {
+        const outcome = isSaved
+          ? "was saved"
+          : "or its lease had changed, so that save did nothing";
+        reportLate(`${showKey(change.key)} ${outcome}.`, !isSaved);
       }
-      const base = await readKey(change.key);
-      // An earlier attempt whose answer was lost may have saved the value.
-      const lacksLease = (change.ttl ?? change.former?.isAttached) && !base?.lease;
-      if (saving.error && base && !lacksLease && equalBytes(base.value, change.value)) {
-        return onSaved(change.key);
-      }
-      const former = await formerLease(rights, lease, base);
-      setChange({ ...change, base, former, conflict: { seen } });
+      if (isSaved) onSaved(change.key);
     });
   const merge = (change: Change, value: Uint8Array) => {
     setDraft(toDraft(value));
@@ -115,9 +137,11 @@ export function useEdit({ name, revert }: EditRequest, start: Start, onSaved: (k
     setChange({ ...change, value, conflict: undefined });
   };
   const back = () => setChange(undefined);
-  const syntax = useMemo(() => syntaxOf(original), []);
+  const stored = useMemo(() => syntaxOf(original), []);
+  const syntax = !original.length && change && isMeantAsJson(change.value) ? "json" : stored;
+  const mayBeSaved = hasLostAnswer || saving.isRunning;
   const isDirty = draft.text !== first.text;
   const fields = { draft, setDraft, typedName, setTypedName, typedTtl, setTypedTtl };
   const steps = { review, reviewing, back, save, saving, merge };
-  return { ...fields, ...steps, problem, syntax, isDirty, change, setChange };
+  return { ...fields, ...steps, problem, syntax, isDirty, mayBeSaved, change, setChange };
 }

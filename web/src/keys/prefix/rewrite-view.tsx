@@ -13,7 +13,7 @@ import type { Plan, Step } from "./plan.ts";
 import { STEPS_SHOWN } from "./plan-view.tsx";
 
 const NOTHING = new Uint8Array();
-const TONES = { create: "good", change: "info", delete: "bad", skip: "warning" } as const;
+const TONES = { delete: "bad", change: "info", create: "good", skip: "warning" } as const;
 
 interface Row {
   step: Step;
@@ -77,11 +77,9 @@ function Summary({ plan, rows }: { plan: Plan; rows: Row[] }) {
 export function RewriteView({ plan, origin }: { plan: Plan; origin: Key }) {
   const [shown, setShown] = useState(STEPS_SHOWN);
   const [selected, select] = useState<Step>();
-  // The surprising rows come first, because the table may not show all.
   const rows: Row[] = [
-    ...plan.steps.filter((step) => step.losesLease).map(rowOf),
+    ...plan.steps.map(rowOf),
     ...(plan.skipped ?? []).map((row): Row => ({ ...row, action: "skip" })),
-    ...plan.steps.filter((step) => !step.losesLease).map(rowOf),
   ];
   const isHidden = ({ source }: Step) =>
     [source, origin + source.slice(plan.target.length)].some((key) => isSecret(keyBytes(key)));

@@ -1,4 +1,6 @@
 // Plans an undo or an import: the writes that give keys a wanted state.
+//
+// Contract: the rules of `quorate ctl undo` for leases, and the order of its preview.
 
 import { equalBytes } from "../../lib/bytes.ts";
 import type { Rights } from "../../lib/rights.ts";
@@ -22,6 +24,8 @@ export interface Wanted {
 export interface Rewrite {
   operation: "undo" | "import";
   prefix: Key;
+  /** Whether keys are changed that have a lease, or that would get a live one back. */
+  includesLeased: boolean;
   /** Whether keys with a lost lease are written too. */
   includesLost: boolean;
   rights: Rights;
@@ -38,13 +42,16 @@ function stepFor({ key, value, lease }: Wanted, current: Entry | undefined): Ste
   return { ...step, put: { value, lease: before && !losesLease ? "keep" : after }, losesLease };
 }
 
+/** Deletions come first, then overwritten keys, and then new ones. */
+const rankOf = ({ put, sourceRevision }: Step) => (!put ? 0 : sourceRevision ? 1 : 2);
+
 export async function planRewrite(
   store: Store,
   request: Rewrite,
   wanted: Wanted[],
   signal: AbortSignal,
 ): Promise<Plan> {
-  const { operation, prefix, includesLost, rights } = request;
+  const { operation, prefix, includesLeased, includesLost, rights } = request;
   const steps: Step[] = [];
   const skipped: Plan["skipped"] = [];
   const skip = (source: Key, note: string) =>
@@ -62,15 +69,22 @@ export async function planRewrite(
       skip(item.key, "changed again later");
       continue;
     }
-    const obstacle = typeof step.put?.lease === "bigint" && (await obstacleOf(step.put.lease));
+    if (current?.lease && !includesLeased) {
+      skip(item.key, "it has a lease");
+      continue;
+    }
+    const lease = typeof step.put?.lease === "bigint" ? step.put.lease : 0n;
+    const obstacle = await obstacleOf(lease);
     if (!obstacle && item.lease !== "lost") {
-      steps.push(step);
+      if (lease && !includesLeased) skip(item.key, "its lease is still live");
+      else steps.push(step);
       continue;
     }
     const withoutLease = includesLost && stepFor({ ...item, lease: "lost" }, current);
     if (withoutLease) steps.push(withoutLease);
     else skip(item.key, obstacle ? `its lease ${obstacle}` : "it had a lease");
   }
+  steps.sort((a, b) => rankOf(a) - rankOf(b) || (a.source < b.source ? -1 : 1));
   const conflicts = steps.filter((step) => step.sourceRevision > 0);
   const scope = { operation, source: prefix, target: prefix, overwrites: true, revision: 0 };
   return { ...scope, total: wanted.length, steps, conflicts, skipped };

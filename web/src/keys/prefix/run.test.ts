@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ApiError, errorFromBody } from "../../api/error.ts";
 import { keyBytes, toKey } from "../key.ts";
-import type { Entry, Guard, Scan, Store, Write } from "../store.ts";
+import type { Entry, Guard, Scan, Span, Store, Write } from "../store.ts";
 import type { Operation, Plan } from "./plan.ts";
 import { preview } from "./preview.ts";
 import { notStarted, run } from "./run.ts";
@@ -38,6 +38,10 @@ class MemoryStore implements Store {
     return entries.sort((a, b) => (a.key < b.key ? -1 : 1));
   }
 
+  within({ from, to }: Span): Entry[] {
+    return this.under("").filter(({ key }) => key >= from && key < to);
+  }
+
   async scan({ prefix, start, limit }: Scan) {
     const rest = this.under(prefix).filter(({ key }) => key >= start);
     return { revision: this.revision, count: rest.length, entries: rest.slice(0, limit) };
@@ -59,18 +63,18 @@ class MemoryStore implements Store {
     const holds = (guard: Guard) =>
       "key" in guard
         ? (this.entries.get(guard.key)?.modRevision ?? 0) === guard.revision
-        : this.under(guard.prefix).every(({ modRevision }) => modRevision <= guard.revisionMax);
+        : this.within(guard).every(({ modRevision }) => modRevision <= guard.revisionMax);
     if (!guards.every(holds)) return undefined;
     let deleted = 0;
     for (const write of writes) {
       if ("put" in write) this.put(write.put, toKey(write.value), write.lease as bigint);
       else if ("delete" in write) deleted += Number(this.entries.delete(write.delete));
       else
-        for (const { key } of this.under(write.deletePrefix)) deleted += +this.entries.delete(key);
+        for (const { key } of this.within(write.deleteSpan)) deleted += +this.entries.delete(key);
     }
     this.commits += 1;
     this.afterCommit();
-    return { deleted };
+    return { deleted, revision: ++this.revision };
   }
 
   private reject(isInvalid: boolean, message: string) {
@@ -131,7 +135,7 @@ test("keys that change after the preview are neither lost nor overwritten", asyn
   assert.deepEqual(store.values, { ...kept, ...targets });
 });
 
-test("a deletion is one transaction, unless a key has changed", async () => {
+test("a deletion is one transaction, which passes over the keys that have changed", async () => {
   const store = new MemoryStore({ ...numbered("a/", 1500), ...numbered("b/", 200) });
   assert.equal((await execute(store, await plan(store, "delete", "a/"))).counts.done, 1500);
   assert.equal(store.commits, 1);
@@ -141,6 +145,20 @@ test("a deletion is one transaction, unless a key has changed", async () => {
   const { counts } = await execute(store, planned);
   assert.deepEqual([counts.done, counts.changed], [199, 2]);
   assert.deepEqual(store.values, { "b/7": "changed", "b/new": "added" });
+  assert.equal(store.commits, 2);
+});
+
+test("a deletion whose spans exceed a limit goes in batches", async () => {
+  const store = new MemoryStore(numbered("a/", 100));
+  const planned = await plan(store, "delete", "a/");
+  const changed = Object.fromEntries(Array.from({ length: 9 }, (_, n) => [`a/${n + 1}5`, "new"]));
+  for (const key of Object.keys(changed)) store.put(key, "new");
+  store.operationsMax = 8;
+  const firstRevision = store.revision + 1;
+  const report = await execute(store, planned);
+  assert.deepEqual(store.values, changed);
+  assert.deepEqual([report.counts.done, report.counts.changed, notStarted(report)], [91, 9, 0]);
+  assert.equal(report.firstRevision, firstRevision);
 });
 
 test("batches adapt to the server's limits, and leases are kept", async () => {

@@ -4,11 +4,11 @@
 // transaction. A key that differs from the preview is skipped. A write is never repeated after an
 // error that leaves its outcome open.
 
-import { toApiError } from "../../api/error.ts";
-import { equalBytes } from "../../lib/bytes.ts";
-import type { Key } from "../key.ts";
-import { exceededLimit, isLeaseMissing, isRejection } from "../store.ts";
-import type { Entry, KeyGuard, Store, Write } from "../store.ts";
+import { isRejection, toApiError } from "../../api/error.ts";
+import { equalBytes, prefixRange } from "../../lib/bytes.ts";
+import { type Key, keyBytes, toKey } from "../key.ts";
+import { exceededLimit, isLeaseMissing } from "../store.ts";
+import type { Entry, KeyGuard, Span, Store, Write } from "../store.ts";
 import { batchLength, type Plan, type Step } from "./plan.ts";
 import { listAll } from "./preview.ts";
 import { entryPages } from "./values.ts";
@@ -18,6 +18,9 @@ const BATCH_KEYS_MAX = 64;
 /** A third of the default of `--max-request-bytes`. */
 const BATCH_BYTES_MAX = 512 * 1024;
 
+/** How often a deletion lists its keys to find spans that it can delete at once. */
+const LISTINGS_MAX = 3;
+
 export type Outcome = "done" | "changed" | "too large" | "lease ended" | "unknown";
 
 export interface Report {
@@ -26,6 +29,8 @@ export interface Report {
   outcomes: Map<Step, Outcome>;
   counts: Record<Outcome, number>;
   total: number;
+  /** The revision of the first transaction that has changed keys. */
+  firstRevision?: number;
   /** The error that ended the run, or else the limit for which a key was too large. */
   error?: unknown;
 }
@@ -53,29 +58,51 @@ class Run {
     this.report = { steps, outcomes: new Map(), counts, total };
   }
 
-  /** Deletes the prefix at once if nothing in it is newer than the preview, or else key by key. */
+  /**
+   * Deletes the keys that are not newer than the preview in one transaction, so that the history
+   * has one change to undo. Only if that fails, it deletes them in batches.
+   */
   async deletePrefix(): Promise<void> {
     const { source: prefix, revision } = this.plan;
-    const guard = { prefix, revisionMax: revision };
-    const result = await this.store
-      .commit([guard], [{ deletePrefix: prefix }])
-      .catch((error: unknown) => {
-        if (!isRejection(error)) this.report.counts.unknown = this.report.total;
-        throw error;
-      });
-    if (result) {
-      this.report.counts.done = this.report.total = result.deleted;
-      return;
-    }
-    const { keys } = await listAll(this.store, prefix, 0, this.options.signal);
-    const steps = keys.map(({ key, modRevision }) => ({
-      source: key,
-      sourceRevision: modRevision,
-    }));
-    Object.assign(this.report, { steps, total: steps.length });
+    const { key, range_end } = prefixRange(keyBytes(prefix));
+    if (await this.deleteSpans([{ from: toKey(key), to: toKey(range_end) }], [])) return;
     const isNewer = (step: Step) => step.sourceRevision > revision;
-    this.record(steps.filter(isNewer), "changed");
-    await this.applyAll(steps.filter((step) => !isNewer(step)));
+    let older: Step[] = [];
+    for (let listings = 0; listings < LISTINGS_MAX; listings++) {
+      const { keys } = await listAll(this.store, prefix, 0, this.options.signal);
+      const steps = keys.map(({ key, modRevision }) => ({
+        source: key,
+        sourceRevision: modRevision,
+      }));
+      Object.assign(this.report, { steps, total: steps.length, outcomes: new Map() });
+      this.report.counts.changed = 0;
+      this.record(steps.filter(isNewer), "changed");
+      older = steps.filter((step) => !isNewer(step));
+      if (!older.length || (await this.deleteSpans(spansOf(steps, isNewer), older))) return;
+    }
+    await this.applyAll(older);
+  }
+
+  /** Returns false if a key of the spans is newer than the preview, or if they exceed a limit. */
+  private async deleteSpans(spans: Span[], steps: Step[]): Promise<boolean> {
+    const { report } = this;
+    const { counts } = report;
+    const guards = spans.map((span) => ({ ...span, revisionMax: this.plan.revision }));
+    const writes = spans.map((span) => ({ deleteSpan: span }));
+    const result = await this.store.commit(guards, writes).catch((error: unknown) => {
+      if (exceededLimit(error)) return undefined;
+      if (isRejection(error)) throw error;
+      this.record(steps, "unknown");
+      counts.unknown = report.total - counts.changed;
+      throw error;
+    });
+    if (!result) return false;
+    this.record(steps, "done");
+    // Others may have deleted some of the keys meanwhile.
+    counts.done = result.deleted;
+    report.total = counts.done + counts.changed;
+    report.firstRevision = result.revision;
+    return true;
   }
 
   async transfer(): Promise<void> {
@@ -122,7 +149,9 @@ class Run {
       writesOf(this.plan, step, this.sources.get(step.source)),
     );
     try {
-      if (await this.store.commit(batch.flatMap(guards), writes)) return this.record(batch, "done");
+      const result = await this.store.commit(batch.flatMap(guards), writes);
+      this.report.firstRevision ??= result?.revision;
+      if (result) return this.record(batch, "done");
       if (batch.length === 1) return this.record(batch, "changed");
     } catch (error) {
       if (isLeaseMissing(error)) {
@@ -166,6 +195,19 @@ class Run {
     this.report.counts[outcome] += steps.length;
     this.options.onProgress(this.report);
   }
+}
+
+/** The runs of keys between those that are kept. A span ends at its last key, so new keys follow it. */
+function spansOf(steps: Step[], isKept: (step: Step) => boolean): Span[] {
+  const spans: Span[] = [];
+  let open: Span | undefined;
+  for (const step of steps) {
+    const to = `${step.source}\0`;
+    if (isKept(step)) open = undefined;
+    else if (open) open.to = to;
+    else spans.push((open = { from: step.source, to }));
+  }
+  return spans;
 }
 
 export function guards({ source, sourceRevision, target }: Step): KeyGuard[] {

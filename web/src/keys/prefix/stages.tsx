@@ -8,6 +8,7 @@ import { Dialog, ErrorNotice, Loading } from "../../ui/index.ts";
 import { cluster } from "../cluster.ts";
 import { useLeaveGuard } from "../hooks.ts";
 import type { Key } from "../key.ts";
+import { TaskButton } from "../parts.tsx";
 import { KubernetesWarning } from "./kubernetes.tsx";
 import type { Operation, Plan } from "./plan.ts";
 import { NEEDS, Progress, ReportView } from "./report-view.tsx";
@@ -57,6 +58,17 @@ export function useStages(preview: ((signal: AbortSignal) => Promise<Plan>) | un
   };
 }
 
+function UndoDeletion({ plan, report }: { plan: Plan; report: Report }) {
+  const { firstRevision: revision, steps, outcomes, counts } = report;
+  if (plan.operation !== "delete" || revision === undefined || counts.done === 0) return null;
+  const done = steps.filter((step) => outcomes.get(step) === "done").map(({ source }) => source);
+  // A deletion of the whole prefix lists no keys, and has one revision.
+  const deleted = steps.length > 0 ? done : undefined;
+  return (
+    <TaskButton task={{ kind: "undo", prefix: plan.source, revision, deleted }}>Undo</TaskButton>
+  );
+}
+
 function Buttons({
   stages,
   onClose,
@@ -66,7 +78,14 @@ function Buttons({
 }) {
   const { stage } = stages;
   if (stage.name === "running") return <button onClick={stages.stop}>Stop</button>;
-  if (stage.name === "finished") return <button onClick={onClose}>Close</button>;
+  if (stage.name === "finished") {
+    return (
+      <>
+        <UndoDeletion {...stage} />
+        <button onClick={onClose}>Close</button>
+      </>
+    );
+  }
   const plan = stage.name === "preview" ? stage.plan : undefined;
   const count = plan?.operation === "delete" ? plan.total : (plan?.steps.length ?? 0);
   const isHarmless = plan?.operation !== "delete" && !(plan?.overwrites && plan.conflicts.length);

@@ -28,10 +28,12 @@ function queryOf(params: Record<string, string>) {
 type Query = ReturnType<typeof queryOf>;
 
 function requestOf(query: Query): FindRequest {
+  const target = TARGETS.find(({ name }) => name === query.in)?.target ?? "KEYS";
   return {
     prefix: parseBytes(query.prefix),
-    pattern: query.regex ? utf8(query.q) : parseBytes(query.q),
-    target: TARGETS.find(({ name }) => name === query.in)?.target ?? "KEYS",
+    // Keys are typed as they are shown, with escapes. The text of a value is taken as typed.
+    pattern: target === "KEYS" && !query.regex ? parseBytes(query.q) : utf8(query.q),
+    target,
     is_regex: query.regex,
     ignore_case: query.anycase,
   };

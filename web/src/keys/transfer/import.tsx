@@ -36,18 +36,21 @@ export function ImportDialog({ onClose }: { onClose: (destination?: Key) => void
   const rights = useRights();
   const [chosen, choose] = useState<File>();
   const [typed, setTyped] = useState<string>();
+  const [includesLeased, setIncludesLeased] = useState(false);
   const [includesLost, setIncludesLost] = useState(false);
   const load = useLoad(async () => chosen && (await readFile(chosen)), [chosen]);
   const file = load.data;
   const origin = file?.prefix ?? "";
   const prefix = typed === undefined ? origin : parseKey(typed);
-  const request = { operation: "import", prefix, includesLost, rights } as const;
+  const request = { operation: "import", prefix, includesLeased, includesLost, rights } as const;
   const stages = useStages(
     file && ((signal) => planRewrite(cluster, request, wantedKeys(file, prefix), signal)),
   );
-  useLayoutEffect(stages.reset, [file, prefix, includesLost]);
+  useLayoutEffect(stages.reset, [file, prefix, includesLeased, includesLost]);
   const isLocked = stages.previewing.isRunning;
-  const run = includesLost ? "import --without-leases" : "import";
+  const run = ["import", includesLeased && "--include-leased", includesLost && "--without-leases"]
+    .filter(Boolean)
+    .join(" ");
   const flags = { "--prefix": prefix === origin ? undefined : keyBytes(prefix) };
   const view = (plan: Plan) => (
     <>
@@ -94,9 +97,14 @@ export function ImportDialog({ onClose }: { onClose: (destination?: Key) => void
               onKeyDown={(event) => event.key === "Enter" && stages.showPreview()}
             />
           </Field>
-          <Check isChecked={includesLost} isLocked={isLocked} onChange={setIncludesLost}>
-            Include keys that had a lease
-          </Check>
+          <div class="row checks">
+            <Check isChecked={includesLeased} isLocked={isLocked} onChange={setIncludesLeased}>
+              Include keys of live leases
+            </Check>
+            <Check isChecked={includesLost} isLocked={isLocked} onChange={setIncludesLost}>
+              Include keys that had a lease
+            </Check>
+          </div>
         </>
       )}
     </StagedDialog>

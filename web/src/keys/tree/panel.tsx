@@ -89,6 +89,7 @@ export function TreePanel({ target, isKey }: { target: Key; isKey: boolean }) {
       {body()}
       <div class="key-list-footer" aria-busy={tree.isLoading}>
         {root && !root.error && <a href={link({})}>{plural(root.keys, "key")}</a>}
+        <span class="muted">Sizes include name and metadata</span>
       </div>
     </section>
   );

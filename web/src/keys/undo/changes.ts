@@ -36,6 +36,7 @@ export interface Replay {
   changes: Change[];
   /** The revision at which the watch started. */
   first: number;
+  last: number;
   isCompacted: boolean;
   isTruncated: boolean;
 }
@@ -66,6 +67,15 @@ export function olderPeriod(period: Period, replay: Replay): Period | undefined 
   return { ...period, revisions: period.revisions * WIDENING };
 }
 
+/** Whether the keys differ before and after the replay's revisions. It then finds a change. */
+export async function differs(prefix: Key, { first, last }: Replay, signal: AbortSignal) {
+  if (first > last) return false;
+  const range = { ...prefixRange(keyBytes(prefix)), keys_only: true, limit: 1 };
+  const before = await api.range({ ...range, revision: first - 1, count_only: true }, signal);
+  const after = await api.range({ ...range, revision: last, min_mod_revision: first }, signal);
+  return after.kvs.length > 0 || after.count !== before.count;
+}
+
 /** Passes the list to `show` whenever it grows. Returns at the first change after the period. */
 export async function replayChanges(
   prefix: Key,
@@ -76,7 +86,7 @@ export async function replayChanges(
   const range = prefixRange(keyBytes(prefix));
   let start: number | undefined = Math.max(FIRST_CHANGE, last - revisions + 1);
   for (let isCompacted = false; start !== undefined; isCompacted = true) {
-    const replay: Replay = { changes: [], first: start, isCompacted, isTruncated: false };
+    const replay: Replay = { changes: [], first: start, last, isCompacted, isTruncated: false };
     const request = { ...range, start_revision: replay.first, fragment: true };
     start = undefined;
     for await (const response of api.watch(request, signal)) {

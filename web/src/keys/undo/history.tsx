@@ -7,13 +7,14 @@ import { formatCount } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { useRights } from "../../lib/rights.ts";
 import { useIsTabVisible } from "../../live/stream.ts";
-import { Badge, Command, Empty, Loaded } from "../../ui/index.ts";
+import { Badge, Command, Empty, Loaded, Loading } from "../../ui/index.ts";
 import { type Key, keyBytes } from "../key.ts";
 import { Name, TaskButton, useLink, usePage } from "../parts.tsx";
 import { browse, useIsStale } from "../quorum.ts";
 import { keyObstacle, readObstacle } from "../task.ts";
 import {
   type Change,
+  differs,
   olderPeriod,
   type Period,
   RECENT,
@@ -98,15 +99,37 @@ interface TableProps {
   replay: Replay;
 }
 
+/** A watch does not say when it has caught up, but two reads show whether a change must come. */
+function NoChanges({
+  prefix,
+  replay,
+  hasOlder,
+}: {
+  prefix: Key;
+  replay: Replay;
+  hasOlder: boolean;
+}) {
+  const { first, last } = replay;
+  const load = useLoad((signal) => differs(prefix, replay, signal), [first, last]);
+  if (load.isLoading || load.data) return <Loading label="Reading the history…" />;
+  return (
+    <Empty
+      title={first > last ? "No changes" : `No changes found in revisions ${first} to ${last}`}
+    >
+      {first <= last && !load.error && "The keys were the same before and after them. "}
+      {hasOlder ? "Press Older to search further back." : "The cluster has no older history."}
+    </Empty>
+  );
+}
+
 function ChangeTable({ prefix, period, setPeriod, replay }: TableProps) {
-  const { changes, first } = replay;
+  const { changes, first, last } = replay;
+  const from = replay.isTruncated ? changes[0]?.revision : first;
   const older = olderPeriod(period, replay);
   return (
     <>
       {changes.length === 0 ? (
-        <Empty title="No changes found so far">
-          Changes appear here while the cluster reads its history.
-        </Empty>
+        <NoChanges prefix={prefix} replay={replay} hasOlder={older !== undefined} />
       ) : (
         <div class="key-table">
           <table>
@@ -128,8 +151,8 @@ function ChangeTable({ prefix, period, setPeriod, replay }: TableProps) {
       )}
       <div class="row">
         <small class="muted grow">
-          Changes since revision {replay.isTruncated ? changes[0]?.revision : first}.
-          {!older && replay.isCompacted && " The history before it was compacted."}
+          {first <= last && `This page covers revisions ${from} to ${last}. `}
+          {!older && replay.isCompacted && `The history before revision ${first} was compacted.`}
         </small>
         <button class="small" disabled={!period.last} onClick={() => setPeriod(RECENT)}>
           Newest
