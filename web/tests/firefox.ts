@@ -141,9 +141,8 @@ tabTest("an edit survives a new login, and is merged", ofMember, async (page) =>
   await expectText(page, ["Your login has ended"]);
   await logIn(page, "alice", "new");
   await press(page, "Save", "Merge both changes", "Save");
-  await eventually(async () =>
-    assert.equal(await api.get("/config/note"), "mine one\ntwo\ntheirs"),
-  );
+  await expectText(page, ["Version 3", "mine one"]);
+  assert.equal(await api.get("/config/note"), "mine one\ntwo\ntheirs");
 });
 
 tabTest("a prefix is exported, deleted, restored and imported", ofCommand, async (page) => {

@@ -141,6 +141,7 @@ const backupState = message({
   failing: list(text),
   verified_at: int,
   verification_failed_at: int,
+  verified_revision: int,
 });
 export type BackupState = Decoded<typeof backupState>;
 const memberState = message({

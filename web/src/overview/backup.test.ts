@@ -15,11 +15,12 @@ const uploader = { is_uploading: true, restorable_revision: 7 };
 
 test("the uploader describes the backup", () => {
   assert.equal(figure([]), undefined);
-  assert.deepEqual(figure([{ lag_ms: 99_000, verified_at: 5 }, uploader]), {
+  assert.deepEqual(figure([{ lag_ms: 99_000, verified_at: 5, verified_revision: 4 }, uploader]), {
     uploaders: ["m2"],
     state: "Up to date",
     revision: 7,
     verifiedAt: 5,
+    verifiedRevision: 4,
     isDamaged: false,
   });
 });

@@ -10,6 +10,8 @@ export interface BackupSummary {
   revision: number;
   /** Seconds since the Unix epoch, or 0 for never. */
   verifiedAt: number;
+  /** The newest revision that the last verification compared, or 0 if that is unknown. */
+  verifiedRevision: number;
   isDamaged: boolean;
 }
 
@@ -29,11 +31,13 @@ export function summarizeBackup(
   const lag = formatDuration(Math.ceil(source.lag_ms / 1000) * 1000);
   const restorable = source.lag_ms ? `${lag} behind` : "Up to date";
   const unrestorable = isDamaged ? "Damaged" : "Not restorable";
+  const verifier = all.reduce((a, b) => (b.verified_at > a.verified_at ? b : a));
   return {
     uploaders: uploaders.map(({ name }) => name),
     state: revision ? restorable : unrestorable,
     revision,
-    verifiedAt: Math.max(...all.map((member) => member.verified_at)),
+    verifiedAt: verifier.verified_at,
+    verifiedRevision: verifier.verified_revision,
     isDamaged,
   };
 }

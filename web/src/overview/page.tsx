@@ -154,9 +154,10 @@ function BackupFigure({ members, findings }: Summary) {
       </Stat>
     );
   }
-  const { uploaders, state, revision, verifiedAt, isDamaged } = backup;
+  const { uploaders, state, revision, verifiedAt, verifiedRevision, isDamaged } = backup;
   const age = format.formatDuration(Date.now() - verifiedAt * 1000);
-  const verified = verifiedAt ? `Verified ${age} ago` : "Never verified";
+  const extent = verifiedRevision ? `, up to revision ${format.formatCount(verifiedRevision)}` : "";
+  const verified = verifiedAt ? `Verified ${age} ago${extent}` : "Never verified";
   const detail = (
     <>
       <div>

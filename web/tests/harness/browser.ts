@@ -3,7 +3,7 @@
 // With CONSOLE_DIST=DIRECTORY, the page's files come from that build instead of the binary.
 
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
+import { statSync } from "node:fs";
 import { join } from "node:path";
 
 import axe from "axe-core";
@@ -227,6 +227,8 @@ async function watch(profile: Profile): Promise<void> {
   });
 }
 
+const isFile = (path: string) => statSync(path, { throwIfNoEntry: false })?.isFile() ?? false;
+
 async function serveScratchBuild(context: BrowserContext, site: Site): Promise<void> {
   const directory = process.env.CONSOLE_DIST;
   if (!directory) return;
@@ -236,7 +238,7 @@ async function serveScratchBuild(context: BrowserContext, site: Site): Promise<v
   const served = await context.request.get(site.base.replace(PUBLIC_HOST, "127.0.0.1"));
   const policy = served.headers()["content-security-policy"] ?? "";
   await context.route(
-    (url) => url.href.startsWith(site.base) && !url.search && existsSync(file(url)),
+    (url) => url.href.startsWith(site.base) && !url.search && isFile(file(url)),
     (route) =>
       route.fulfill({
         path: file(new URL(route.request().url())),

@@ -830,6 +830,16 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "firefox",
+        claim: "The console's main paths work in Firefox ESR: every page, a login, an edit with a \
+                conflict, undo, export, import, and a snapshot.",
+        commands: &[
+            BUILD,
+            line("web", &[], &["npm", "ci", "--ignore-scripts"]),
+            line("web", &[], &["npm", "run", "test:firefox"]),
+        ],
+    },
+    Proof {
         name: "doctor",
         claim: "`ctl doctor` names each injected fault first, on Quorate and on etcd, and its \
                 remedy clears it. It finds no fault in 100 runs on a busy mixed cluster, nor in 100 \
