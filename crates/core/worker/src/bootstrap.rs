@@ -418,7 +418,7 @@ pub fn create_with_id(
 }
 
 /// The members of a new cluster, sorted by ID, and the identity of the member `name`.
-pub(crate) fn first_members(
+pub fn first_members(
     name: &str,
     members: &[InitialMember],
     token: &str,

@@ -10,7 +10,7 @@ use base::{ClusterId, MemberId};
 use logging::Level;
 use net::{Url, places};
 use store::Member;
-use store::identity::{cluster_id, member_id};
+use worker::bootstrap::{Identity, InitialMember, first_members};
 
 /// The members of a new cluster, and the ID of the member that is being restored.
 #[derive(Debug)]
@@ -55,21 +55,14 @@ impl Cluster {
             let all: Vec<String> = all.into_iter().collect();
             return Err(format!("initial cluster {} has duplicate url", all.join(",")));
         }
-        let mut members: Vec<Member> = named
-            .iter()
-            .map(|(name, urls)| {
-                let peer_urls: Vec<String> = urls.iter().map(Url::to_string).collect();
-                let id = member_id(&peer_urls, token);
-                Member { id, peer_urls, name: name.clone(), ..Member::default() }
-            })
-            .collect();
-        members.sort_by_key(|member| member.id);
-        let ids: Vec<MemberId> = members.iter().map(|member| member.id).collect();
-        if ids.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err("member exists with identical ID".to_owned());
-        }
-        let own = members.iter().find(|member| member.name == name).map(|member| member.id);
-        Ok(Self { id: cluster_id(&ids), members, own: own.unwrap_or_default(), is_logged })
+        let listed = Vec::from_iter(named.iter().map(|(name, urls)| InitialMember {
+            name: name.clone(),
+            peer_urls: urls.iter().map(Url::to_string).collect(),
+        }));
+        // The name is listed, so only equal IDs can fail here.
+        let (members, Identity { member: own, cluster: id }) =
+            first_members(name, &listed, token, None).or(Err("member exists with identical ID"))?;
+        Ok(Self { id, members, own, is_logged })
     }
 }
 
