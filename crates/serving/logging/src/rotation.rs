@@ -40,7 +40,7 @@ const SECONDS_PER_DAY: i64 = 86_400;
 /// The number of consecutive millisecond timestamps to try when a backup's name is already taken.
 const NAMES_MAX: i64 = 10_000;
 /// The format of the time in the name of a backup: `2006-01-02T15-04-05.000`.
-const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
+const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
 /// The rotation settings from `--log-rotation-config-json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -196,7 +196,7 @@ impl RotatedFile {
         let (stem, extension) = split(&self.path);
         for millis in 0..NAMES_MAX {
             let time = self.rules.civil_time(now + SignedDuration::from_millis(millis));
-            let name = format!("{stem}-{}{extension}", time.strftime(STAMP));
+            let name = format!("{stem}-{}{extension}", time.strftime(TIME_FORMAT));
             let path = self.path.with_file_name(&name);
             if !path.exists() && !path.with_file_name(format!("{name}.gz")).exists() {
                 return Ok(path);
@@ -294,15 +294,15 @@ fn backups(path: &Path) -> io::Result<Vec<Backup>> {
             Some(plain) => (plain, true),
             None => (name.as_str(), false),
         };
-        let stamp = plain
+        let time_text = plain
             .strip_prefix(&stem)
             .and_then(|rest| rest.strip_prefix('-'))
             .and_then(|rest| rest.strip_suffix(&extension));
         // The parser is lenient about the number of digits. Only exact names count as backups, so
         // that no other file is deleted.
-        if let Some(stamp) = stamp
-            && let Ok(time) = DateTime::strptime(STAMP, stamp)
-            && time.strftime(STAMP).to_string() == stamp
+        if let Some(time_text) = time_text
+            && let Ok(time) = DateTime::strptime(TIME_FORMAT, time_text)
+            && time.strftime(TIME_FORMAT).to_string() == time_text
         {
             found.push(Backup { path: entry.path(), time, is_compressed });
         }

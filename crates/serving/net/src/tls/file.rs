@@ -22,14 +22,14 @@ const RECENT: Duration = Duration::from_secs(2);
 /// The metadata that reveals a change of a file. It uses ctime, because tools that copy files
 /// preserve the mtime of the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Stamp {
+struct FileVersion {
     changed_seconds: i64,
     changed_nanoseconds: i64,
     bytes: u64,
     inode: u64,
 }
 
-impl Stamp {
+impl FileVersion {
     fn is_recent(&self, now: SystemTime) -> bool {
         let seconds = u64::try_from(self.changed_seconds).unwrap_or_default();
         let nanoseconds = u32::try_from(self.changed_nanoseconds).unwrap_or_default();
@@ -50,7 +50,7 @@ pub(super) struct Reloaded<T> {
 }
 
 struct Last<T> {
-    stamps: Vec<Stamp>,
+    versions: Vec<FileVersion>,
     may_change_unseen: bool,
     value: Result<Arc<T>, TlsError>,
 }
@@ -75,26 +75,26 @@ impl<T> Reloaded<T> {
     /// Returns the current value, parsing the files again if they may have changed.
     pub(super) fn read(&self) -> Read<T> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let stamps = self.paths.iter().map(|path| stamp(path)).collect::<Result<Vec<_>, _>>();
-        let stamps = stamps.unwrap_or_default();
+        let versions = self.paths.iter().map(|path| version(path)).collect::<Result<Vec<_>, _>>();
+        let versions = versions.unwrap_or_default();
         if let Some(last) = last.as_ref()
             && !last.may_change_unseen
-            && !stamps.is_empty()
-            && last.stamps == stamps
+            && !versions.is_empty()
+            && last.versions == versions
         {
             return Read { value: last.value.clone(), has_changed: false, warnings: Vec::new() };
         }
         let now = SystemTime::now();
-        let may_change_unseen = stamps.iter().any(|stamp| stamp.is_recent(now));
+        let may_change_unseen = versions.iter().any(|version| version.is_recent(now));
         let contents = self.paths.iter().map(|path| contents(path)).collect::<Result<Vec<_>, _>>();
         let mut warnings = Vec::new();
         let value = contents.and_then(|it| (self.parse)(&it, &mut warnings)).map(Arc::new);
         let has_changed = match (last.as_ref(), &value) {
             (Some(Last { value: Err(before), .. }), Err(now)) => before != now,
-            (Some(last), Ok(_)) => last.value.is_err() || last.stamps != stamps,
+            (Some(last), Ok(_)) => last.value.is_err() || last.versions != versions,
             _ => true,
         };
-        *last = Some(Last { stamps, may_change_unseen, value: value.clone() });
+        *last = Some(Last { versions, may_change_unseen, value: value.clone() });
         warnings.retain(|_| has_changed && value.is_ok());
         Read { value, has_changed, warnings }
     }
@@ -119,9 +119,9 @@ impl Readers {
     }
 }
 
-fn stamp(path: &str) -> io::Result<Stamp> {
+fn version(path: &str) -> io::Result<FileVersion> {
     let metadata = fs::metadata(path)?;
-    Ok(Stamp {
+    Ok(FileVersion {
         changed_seconds: metadata.ctime(),
         changed_nanoseconds: metadata.ctime_nsec(),
         bytes: metadata.len(),
@@ -163,12 +163,12 @@ mod tests {
             fs::write(&path, contents).expect("written");
             let file = fs::File::options().append(true).open(&path).expect("a file");
             file.set_modified(long_ago).expect("a time");
-            stamp(&path).expect("a stamp")
+            version(&path).expect("a version")
         };
         let first = write("one");
         assert!(first.is_recent(SystemTime::now()));
         assert!(!first.is_recent(long_ago), "a future time is not recent");
-        // File system timestamps are coarse, so write until the stamp changes.
+        // File system timestamps are coarse, so write until the version changes.
         while write("two") == first {
             std::thread::yield_now();
         }

@@ -3,8 +3,8 @@
 //! *Invariants.* Without `--allow-other-cluster`, nothing is changed unless the moment is the
 //! cluster's own past, as far as its ID, its revision and its keys show.
 
+mod ancestry;
 mod end;
-mod origin;
 mod witness;
 
 use backup::{Target, Timeline};
@@ -19,7 +19,7 @@ use utl::backup_source::{SCRATCH_DIR, ScratchDir, Source};
 use crate::keys::Keys;
 use crate::moment::{AT, Moment, REVISION};
 use crate::past::Past;
-use origin::Doubt;
+use ancestry::Doubt;
 use witness::Witness;
 
 const LONG: &str = "\
@@ -105,9 +105,9 @@ async fn run(call: &mut Call) -> Outcome<Outcome> {
     // Read after the backup was last listed, so that the cluster's own timeline is not ahead of it.
     let header = cluster.open(&source.selection, 0).await?.header;
     let is_time = matches!(moment.target, Target::Time(_));
-    let wanted = origin::Wanted { timeline: timeline.id, revision: past.revision, is_time };
+    let wanted = ancestry::Wanted { timeline: timeline.id, revision: past.revision, is_time };
     let present = (base::ClusterId(header.cluster_id), first_revision..=header.revision);
-    let mut doubt = origin::judge(&history, wanted, present);
+    let mut doubt = ancestry::judge(&history, wanted, present);
     if matches!(doubt, Some(Doubt::Fork(_))) && !is_time {
         // The cluster's own history may show that it had these keys.
         let then = Plan::make(&cluster, &source, values, past.revision, &mut |_| Ok(())).await;

@@ -7,7 +7,7 @@ use cli::failure::Outcome;
 use ctl::plan::Target;
 use proto::mvccpb::KeyValue;
 
-use super::origin::{CHECK_FLAGS, Doubt};
+use super::ancestry::{CHECK_FLAGS, Doubt};
 use crate::keys::Keys;
 
 /// How many keys are compared besides the selected ones, of which the cluster may have none.
