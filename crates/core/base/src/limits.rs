@@ -35,10 +35,6 @@ pub const LEASE_EXPIRE_BATCH_MAX: usize = 100;
 /// etcd's error text.
 pub const TXN_DEPTH_MAX: usize = 512;
 
-/// The number of applied log entries that are retained so that slow followers can catch up without
-/// a snapshot (`--snapshot-catchup-entries`).
-pub const CATCHUP_ENTRIES: u64 = 5_000;
-
 /// The time in which the background scrub reads the entire database to find corrupt pages.
 pub const SCRUB_PASS: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -94,13 +94,13 @@ pub struct NodeConfig {
     /// Whether candidates hold a pre-vote before an election.
     pub pre_vote: bool,
     /// Whether a leader with a stalled disk or bad links transfers leadership automatically.
-    pub hands_over: bool,
+    pub auto_move_leader: bool,
     /// Whether this member serves clients as a learner, and so must notice the loss of its leader.
-    pub is_replica: bool,
+    pub replica: bool,
     /// Applied entries between two snapshots on disk.
     pub snapshot_count: u64,
     /// The number of applied entries kept in memory for lagging followers.
-    pub catchup_entries: u64,
+    pub snapshot_catchup_entries: u64,
     /// The bounds on the log.
     pub bounds: Bounds,
     /// The limits that trigger a database commit.
@@ -391,7 +391,7 @@ impl Node {
         } else {
             self.raft.tick();
         }
-        if self.config.is_replica {
+        if self.config.replica {
             self.raft.forget_silent_leader();
         }
     }

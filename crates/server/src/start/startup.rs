@@ -4,20 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use base::Retention;
 use base::etcd::VERSION;
-use base::limits;
+use base::{MemberId, Retention};
 use config::{Config, DEFAULT_NAME, Derived, InitialCluster, ProxyMode};
 use discovery::bootstrap::Bootstrapped;
 use member::{Member, MemberConfig, Network};
 use net::{Listener, Url};
-use node::CommitPace;
+use node::{CommitPace, NodeConfig};
 use peer::{ConnectionTimeouts, Dial};
 use process::ports::Port;
+use proto::membershippb::Attributes;
 use storage::datadir::DataDir;
 use storage::disk::{LOST_AND_FOUND, Real};
 use storage::side_file::REMOVED;
 use storage::{bolt, wal};
+use store::StoreOptions;
 use tokio::runtime::Handle;
 use worker::bootstrap::FileOptions;
 
@@ -29,9 +30,6 @@ use crate::state::core::random_number;
 
 /// The page size of a new database.
 const PAGE_SIZE: u32 = 4096;
-
-/// The batch size of a compaction if `--compaction-batch-limit` is 0.
-const COMPACTION_BATCH: u64 = 100;
 
 /// A quota or a request limit above these values causes a warning, as in etcd.
 const QUOTA_SUGGESTED_MAX: u64 = 8 << 30;
@@ -120,13 +118,8 @@ pub(crate) fn member(
     bootstrapped: Bootstrapped,
     network: Network,
 ) -> MemberConfig {
-    let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>();
-    let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-    let or = |given: u64, default: u64| if given == 0 { default } else { given };
     MemberConfig {
         dir,
-        name: config.name.clone(),
-        client_urls: texts(&config.advertise_client_urls),
         beginning: bootstrapped.beginning,
         force_new_cluster: config.force_new_cluster,
         listed_urls: listed_urls(config),
@@ -134,32 +127,54 @@ pub(crate) fn member(
         first_request_id: random_number(),
         network: Some(Network { known: bootstrapped.known, ..network }),
         files: files(config),
+        node: node_config(config),
+        store: store_options(config),
+        leader_priority: config.leader_priority,
+        max_request_bytes: size(config.max_request_bytes),
+        compaction_sleep_interval: Some(config.compaction_sleep_interval)
+            .filter(|it| !it.is_zero()),
+        max_wals: size(config.max_wals),
+        max_snapshots: size(config.max_snapshots),
+    }
+}
+
+fn node_config(config: &Config) -> NodeConfig {
+    let client_urls = config.advertise_client_urls.iter().map(Url::to_string).collect();
+    NodeConfig {
+        member: MemberId::NONE,
+        attributes: Attributes { name: config.name.clone(), client_urls },
         heartbeat: Duration::from_millis(config.heartbeat_interval_ms),
         election_ticks: u32::try_from(config.election_ticks()).unwrap_or(u32::MAX),
         pre_vote: config.pre_vote,
-        hands_over: config.auto_move_leader,
-        is_replica: config.replica,
-        priority: config.leader_priority,
-        snapshot_count: or(config.snapshot_count, 10_000),
-        catchup_entries: or(config.snapshot_catchup_entries, limits::CATCHUP_ENTRIES),
+        auto_move_leader: config.auto_move_leader,
+        replica: config.replica,
+        snapshot_count: config.or_default(|it| it.snapshot_count),
+        snapshot_catchup_entries: config.or_default(|it| it.snapshot_catchup_entries),
+        bounds: node::Bounds::default(),
         commit_pace: commit_pace(config),
+        server_version: base::etcd::LINE,
+        seed: random_number(),
+    }
+}
+
+fn store_options(config: &Config) -> StoreOptions {
+    StoreOptions {
         quota_bytes: config.quota(),
-        request_bytes_max: size(config.max_request_bytes),
-        compaction_batch: size(or(config.compaction_batch_limit, COMPACTION_BATCH)),
+        compaction_batch: size(config.or_default(|it| it.compaction_batch_limit)),
         hashed_bytes_max: match config.gate(config::Gate::CompactHashCheck) {
             true => u64::MAX,
             false => store::HASHED_BYTES_MAX,
         },
-        compaction_pause: Some(config.compaction_sleep_interval).filter(|pause| !pause.is_zero()),
-        retained: (size(config.max_wals), size(config.max_snapshots)),
         learners_max: size(config.max_learners),
         serves_v2: config.enable_v2,
         drops_v2: config.drops_v2_data,
-        token_ttl: match config.auth_token_ttl {
-            0 => limits::TOKEN_TTL_DEFAULT,
-            seconds => Duration::from_secs(seconds),
-        },
+        token_ttl: Duration::from_secs(config.or_default(|it| it.auth_token_ttl)),
+        ..StoreOptions::default()
     }
+}
+
+fn size(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
 }
 
 /// The peer URLs that this member advertises or is listed with, if other members are listed too.
@@ -180,7 +195,7 @@ fn commit_pace(config: &Config) -> CommitPace {
         },
         changes_max: match config.backend_batch_limit {
             0 => default.changes_max,
-            given => usize::try_from(given).unwrap_or(usize::MAX),
+            given => size(given),
         },
     }
 }

@@ -30,7 +30,6 @@ const EXPLORE_THREADS: usize = 2;
 /// The minimum interval of watch progress notifications. As in etcd, shorter settings are raised to
 /// it.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
-const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(600);
 
 /// The settings from the flags that affect how requests are served.
 #[derive(Debug, Clone)]
@@ -68,10 +67,8 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn of(config: &Config, capacities: Capacities, live: Arc<Live>) -> Self {
         let bytes = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-        let progress_interval = match config.watch_progress_notify_interval {
-            Duration::ZERO => PROGRESS_INTERVAL_DEFAULT,
-            given => given.max(PROGRESS_INTERVAL_MIN),
-        };
+        let progress_interval =
+            config.or_default(|it| it.watch_progress_notify_interval).max(PROGRESS_INTERVAL_MIN);
         Self {
             receive_bytes_max: config.receive_bytes_max(),
             request_bytes_max: bytes(config.max_request_bytes),

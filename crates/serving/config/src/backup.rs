@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::check::{Invalid, invalid};
+use super::groups::group;
 use super::value;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -16,37 +17,26 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// from etcd's rules that ignore a setting.
 pub(crate) const ENCRYPT_TO: &str = "backup-encrypt-to";
 
-/// The settings of `--backup-to`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Backup {
-    /// The URL of the location. Empty if the member makes no backup.
-    pub to: String,
-    /// The time between two uploads of the log.
-    pub interval: Duration,
-    /// The time between two bases.
-    pub base_interval: Duration,
-    /// How far back a restore must be able to go. Zero keeps everything.
-    pub retention: Duration,
-    /// The public keys to encrypt to, and files with such keys, separated by commas. `None` turns
-    /// encryption off. A value without a key, such as an unset shell variable, stops the uploads.
-    pub encrypt_to: Option<String>,
-    /// The time between two verifications. Zero turns them off.
-    pub verify_interval: Duration,
-    /// The file with the secret key that a verification needs.
-    pub identity_file: String,
-}
-
-impl Default for Backup {
-    fn default() -> Self {
-        Self {
-            to: String::new(),
-            interval: Duration::from_secs(1),
-            base_interval: DAY,
-            retention: 7 * DAY,
-            encrypt_to: None,
-            verify_interval: Duration::ZERO,
-            identity_file: String::new(),
-        }
+group! {
+    backup:
+    /// The settings of `--backup-to`.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Backup {
+        /// The URL of the location. Empty if the member makes no backup.
+        pub to: String,
+        /// The time between two uploads of the log.
+        pub interval: Duration,
+        /// The time between two bases.
+        pub base_interval: Duration,
+        /// How far back a restore must be able to go. Zero keeps everything.
+        pub retention: Duration,
+        /// The public keys to encrypt to, and files with such keys, separated by commas. `None`
+        /// turns encryption off. A value without a key, such as an unset variable, stops uploads.
+        pub encrypt_to: Option<String>,
+        /// The time between two verifications. Zero turns them off.
+        pub verify_interval: Duration,
+        /// The file with the secret key that a verification needs.
+        pub identity_file: String,
     }
 }
 

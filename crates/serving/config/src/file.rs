@@ -18,15 +18,15 @@ use serde_saphyr::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
 
 use super::backup::ENCRYPT_TO;
 use super::check::Invalid;
-use super::flags::{DROP_V2_DATA, FLAGS, find, parse_urls, set_cors, similar};
-use super::gates::set_feature_gates;
+use super::flags::{DEFAULT, FLAGS, find, similar};
 use super::json;
 use super::keys::{self, Deferred, Flat, ValueError};
 use super::overridden::misplaced;
 use super::parse::{Notice, Refusal, check_log_level, review_v2_settings};
 use super::removed::{RemovedFlag, find_removed};
+use super::syntax::{DROP_V2_DATA, GATES, ORIGINS, parse_urls};
 use super::value::Form;
-use super::{ClusterState, Config, DEFAULT_NAME, DEFAULT_PEER_URL, text};
+use super::{ClusterState, Config, text};
 
 /// The maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -196,7 +196,8 @@ impl Config {
         source: &Source<'_>,
     ) -> Result<(), Refusal> {
         let text = |key: &str| deferred.get(key).map_or("", String::as_str);
-        set_feature_gates(self, text("feature-gates"))
+        GATES
+            .set(&mut self.feature_gates, text("feature-gates"))
             .map_err(|reason| source.error("feature-gates", reason))?;
         // etcd rejects a null section here, although its JSON decoder accepts one.
         let section = "peer-transport-security";
@@ -221,7 +222,7 @@ impl Config {
             }
         }
         // etcd panics on an invalid origin, so the exit code is 2.
-        set_cors(self, text("cors")).map_err(|reason| {
+        ORIGINS.set(&mut self.cors, text("cors")).map_err(|reason| {
             let reason = format!("new UniqueURLs should never fail: {reason} (cors)");
             Refusal::Syntax(source.locate("cors", &reason))
         })?;
@@ -237,15 +238,11 @@ impl Config {
     /// Fills in the defaults that depend on other keys.
     fn fill_file_defaults(&mut self) {
         let is_discovered = !self.discovery_srv.is_empty() || self.discovers();
-        if is_discovered && self.initial_cluster == format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}") {
+        if is_discovered && self.initial_cluster == DEFAULT.initial_cluster {
             self.initial_cluster.clear();
         }
-        if self.self_signed_cert_validity == 0 {
-            self.self_signed_cert_validity = 1;
-        }
-        if self.log.outputs.is_empty() {
-            self.log.outputs = vec!["default".to_owned()];
-        }
+        self.self_signed_cert_validity = self.or_default(|it| it.self_signed_cert_validity);
+        self.log.outputs = self.or_default(|it| it.log.outputs.clone());
     }
 
     /// Applies a key that only older etcd versions know, and returns the warning to log. etcd 3.7

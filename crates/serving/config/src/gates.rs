@@ -5,6 +5,8 @@
 //!
 //! *Contract.* `pkg/featuregate` and `server/features` of etcd v3.7.
 
+use std::collections::BTreeMap;
+
 use super::Config;
 
 macro_rules! gates {
@@ -70,7 +72,10 @@ const WITHOUT_EFFECT: [(Gate, bool, &str); 3] = [
 ];
 
 /// Parses `NAME=true,NAME=false` and adds the values to the gates that are already set.
-pub(crate) fn set_feature_gates(config: &mut Config, text: &str) -> Result<(), String> {
+pub(crate) fn parse(
+    previous: &BTreeMap<String, bool>,
+    text: &str,
+) -> Result<BTreeMap<String, bool>, String> {
     let mut named = Vec::new();
     for item in text.split(',').filter(|item| !item.is_empty()) {
         let (gate, value) = match item.split_once('=') {
@@ -89,16 +94,17 @@ pub(crate) fn set_feature_gates(config: &mut Config, text: &str) -> Result<(), S
         }
     };
     let named: Vec<(Gate, bool)> = named.into_iter().map(known).collect::<Result<_, _>>()?;
-    config.feature_gates.extend(named.iter().map(|(gate, on)| (gate.name().to_owned(), *on)));
+    let mut gates = previous.clone();
+    gates.extend(named.iter().map(|(gate, on)| (gate.name().to_owned(), *on)));
     for (class, on) in named {
         if !matches!(class, Gate::AllAlpha | Gate::AllBeta) {
             continue;
         }
         for gate in Gate::ALL.iter().filter(|gate| gate.stage() == class.stage()) {
-            config.feature_gates.entry(gate.name().to_owned()).or_insert(on);
+            gates.entry(gate.name().to_owned()).or_insert(on);
         }
     }
-    Ok(())
+    Ok(gates)
 }
 
 impl Config {
@@ -124,7 +130,7 @@ mod tests {
     fn gates(texts: &[&str]) -> Config {
         let mut config = Config::default();
         for text in texts {
-            set_feature_gates(&mut config, text).expect("valid");
+            config.feature_gates = parse(&config.feature_gates, text).expect("valid");
         }
         config
     }
@@ -148,7 +154,7 @@ mod tests {
         let names = names.join(", ");
         assert!(crate::flags::find("feature-gates").unwrap().help.contains(&names));
         assert_eq!(
-            set_feature_gates(&mut Config::default(), "Foo=true"),
+            parse(&BTreeMap::new(), "Foo=true"),
             Err(format!("unrecognized feature gate: Foo; expected one of {names}"))
         );
     }

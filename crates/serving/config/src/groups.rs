@@ -2,8 +2,32 @@
 
 use std::time::Duration;
 
+/// Declares the type of a field of `Config` that holds several flags, with the flags' defaults.
+macro_rules! group {
+    ($field:ident: $(#[$meta:meta])* pub struct $name:ident {
+        $($(#[$doc:meta])* pub $key:ident: $type:ty,)*
+    }) => {
+        $(#[$meta])*
+        pub struct $name {
+            $($(#[$doc])* pub $key: $type,)*
+        }
+
+        impl $name {
+            pub(crate) fn unset() -> Self {
+                Self { $($key: <$type>::default(),)* }
+            }
+        }
+
+        impl Default for $name {
+            fn default() -> Self {
+                $crate::flags::DEFAULT.$field.clone()
+            }
+        }
+    };
+}
+pub(crate) use group;
+
 /// The TLS settings of the client ports or of the peer ports. A path that is not set is empty.
-// Programs may name every field of the public structs in this file, so new settings go to `Config`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "fields are named as their flags")]
 pub struct Tls {
@@ -17,14 +41,16 @@ pub struct Tls {
     pub crl_file: String,
     pub allowed_cns: Vec<String>,
     pub allowed_hostnames: Vec<String>,
+    pub allowed_uris: Vec<String>,
     pub auto_tls: bool,
     pub skip_client_san_verification: bool,
 }
 
 /// The field of a client's certificate that names its user.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CertificateUser {
     /// The common name, as in etcd.
+    #[default]
     CommonName,
     /// The only URI among the alternative names.
     Uri,
@@ -40,69 +66,49 @@ impl CertificateUser {
     }
 }
 
-/// The settings of `--auto-join`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AutoJoin {
-    /// Whether a member without data founds or joins its cluster by itself.
-    pub is_enabled: bool,
-    /// The user to log in as if the cluster has authentication enabled.
-    pub user: String,
-    /// The user's password, unless `password_file` is set.
-    pub password: String,
-    /// The file with the user's password.
-    pub password_file: String,
-}
-
-impl Default for AutoJoin {
-    fn default() -> Self {
-        let (password, password_file) = (String::new(), String::new());
-        Self { is_enabled: false, user: "root".to_owned(), password, password_file }
+group! {
+    auto_join:
+    /// The settings of `--auto-join`.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct AutoJoin {
+        /// Whether a member without data founds or joins its cluster by itself.
+        pub is_enabled: bool,
+        /// The user to log in as if the cluster has authentication enabled.
+        pub user: String,
+        /// The user's password, unless `password_file` is set.
+        pub password: String,
+        /// The file with the user's password.
+        pub password_file: String,
     }
 }
 
-/// The settings for connecting to a v3 discovery service.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "fields are named as their flags")]
-pub struct Discovery {
-    pub token: String,
-    pub endpoints: Vec<String>,
-    pub dial_timeout: Duration,
-    pub request_timeout: Duration,
-    pub keepalive_time: Duration,
-    pub keepalive_timeout: Duration,
-    pub insecure_transport: bool,
-    pub insecure_skip_tls_verify: bool,
-    pub cert: String,
-    pub key: String,
-    pub cacert: String,
-    pub user: String,
-    pub password: String,
-}
-
-impl Default for Discovery {
-    fn default() -> Self {
-        Self {
-            token: String::new(),
-            endpoints: Vec::new(),
-            dial_timeout: Duration::from_secs(2),
-            request_timeout: Duration::from_secs(5),
-            keepalive_time: Duration::from_secs(2),
-            keepalive_timeout: Duration::from_secs(6),
-            insecure_transport: true,
-            insecure_skip_tls_verify: false,
-            cert: String::new(),
-            key: String::new(),
-            cacert: String::new(),
-            user: String::new(),
-            password: String::new(),
-        }
+group! {
+    discovery:
+    /// The settings for connecting to a v3 discovery service.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[expect(missing_docs, reason = "fields are named as their flags")]
+    pub struct Discovery {
+        pub token: String,
+        pub endpoints: Vec<String>,
+        pub dial_timeout: Duration,
+        pub request_timeout: Duration,
+        pub keepalive_time: Duration,
+        pub keepalive_timeout: Duration,
+        pub insecure_transport: bool,
+        pub insecure_skip_tls_verify: bool,
+        pub cert: String,
+        pub key: String,
+        pub cacert: String,
+        pub user: String,
+        pub password: String,
     }
 }
 
 /// Whether this process is an HTTP proxy instead of a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ProxyMode {
     /// The process is a member.
+    #[default]
     Off,
     /// The process is a proxy that forwards all requests.
     On,
@@ -110,27 +116,28 @@ pub enum ProxyMode {
     ReadOnly,
 }
 
-/// The settings of the HTTP proxy. Times are in milliseconds; a timeout of 0 means no timeout.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "fields are named as their flags")]
-pub struct Proxy {
-    pub mode: ProxyMode,
-    pub failure_wait_ms: u64,
-    pub refresh_interval_ms: u64,
-    pub dial_timeout_ms: u64,
-    pub write_timeout_ms: u64,
-    pub read_timeout_ms: u64,
+impl ProxyMode {
+    /// The value of `--proxy`.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::On => "on",
+            Self::ReadOnly => "readonly",
+        }
+    }
 }
 
-impl Default for Proxy {
-    fn default() -> Self {
-        Self {
-            mode: ProxyMode::Off,
-            failure_wait_ms: 5_000,
-            refresh_interval_ms: 30_000,
-            dial_timeout_ms: 1_000,
-            write_timeout_ms: 5_000,
-            read_timeout_ms: 0,
-        }
+group! {
+    proxy:
+    /// The settings of the HTTP proxy. Times are in milliseconds; a timeout of 0 means no timeout.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    #[expect(missing_docs, reason = "fields are named as their flags")]
+    pub struct Proxy {
+        pub mode: ProxyMode,
+        pub failure_wait_ms: u64,
+        pub refresh_interval_ms: u64,
+        pub dial_timeout_ms: u64,
+        pub write_timeout_ms: u64,
+        pub read_timeout_ms: u64,
     }
 }

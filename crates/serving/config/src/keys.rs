@@ -149,9 +149,9 @@ fn destination(key: &str) -> Option<Destination> {
             List(|config| &mut config.peer_tls.allowed_hostnames)
         }
         "client-transport-security.allowed-uri" => {
-            List(|config| &mut config.client_cert_allowed_uris)
+            List(|config| &mut config.client_tls.allowed_uris)
         }
-        "peer-transport-security.allowed-uri" => List(|config| &mut config.peer_cert_allowed_uris),
+        "peer-transport-security.allowed-uri" => List(|config| &mut config.peer_tls.allowed_uris),
         "discovery-config.client.endpoints" => List(|config| &mut config.discovery.endpoints),
         "client-transport-security.skip-client-san-verification" => Ignored(Form::Bool),
         "discovery-config.client.max-request-bytes" | "discovery-config.client.max-recv-bytes" => {
@@ -174,7 +174,7 @@ fn destination(key: &str) -> Option<Destination> {
 /// The key that sets `flag`, with dots between the names of its sections.
 pub(crate) fn key_of(flag: &Flag) -> Option<&'static str> {
     let has_key =
-        matches!(flag.effect, Effect::Value(..)) && !FLAGS_WITHOUT_KEY.contains(&flag.name);
+        matches!(flag.effect, Effect::Value { .. }) && !FLAGS_WITHOUT_KEY.contains(&flag.name);
     let nested = NESTED.iter().find(|(_, name)| *name == flag.name);
     has_key.then(|| nested.map_or(flag.name, |(path, _)| path))
 }
@@ -283,7 +283,7 @@ mod tests {
     fn every_flag_with_a_value_can_be_set_by_its_key() {
         let mut config = Config::default();
         for flag in flags::FLAGS {
-            let sets = matches!(flag.effect, Effect::Value(..));
+            let sets = matches!(flag.effect, Effect::Value { .. });
             assert_eq!(key_of(flag).is_some(), sets && !FLAGS_WITHOUT_KEY.contains(&flag.name));
             let Some(key) = key_of(flag) else { continue };
             let value = match (destination(key).expect(key), flag.form()) {

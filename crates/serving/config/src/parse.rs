@@ -3,6 +3,7 @@
 //! *Contract.* Go's package `flag`; `pkg/flags/flag.go` of etcd v3.7.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use base::go::format_duration;
 use logging::Level;
@@ -14,7 +15,10 @@ use super::overridden::review_beside;
 use super::removed::{Applied, REMOVED, RemovedFlag, find_removed};
 use super::secret::{HIDDEN, redact};
 use super::value::{Form, parse_bool};
-use super::{Config, ProxyMode, RAFT_TIMEOUT};
+use super::{Config, ProxyMode};
+
+/// The lowest timeout of a connection to another member, as in etcd.
+const RAFT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The action that the command line requests.
 #[derive(Debug)]

@@ -19,7 +19,6 @@ pub(crate) struct Port<'a> {
     /// What the names of the flags for files begin with.
     prefix: &'static str,
     tls: &'a Tls,
-    uris: &'a [String],
     /// Whether one of the URLs to listen at uses TLS.
     pub(crate) has_tls: bool,
 }
@@ -31,7 +30,8 @@ impl Port<'_> {
     }
 
     fn check(&self) -> Result<(), Invalid> {
-        let Self { kind, prefix, tls, uris, has_tls } = *self;
+        let Self { kind, prefix, tls, has_tls } = *self;
+        let uris = &tls.allowed_uris;
         let ca = format!("{prefix}trusted-ca-file");
         let names = [
             ("cn", !tls.allowed_cns.is_empty()),
@@ -121,15 +121,13 @@ impl Config {
     pub(crate) fn port(&self, is_peer: bool) -> Port<'_> {
         let any_tls = |urls: &[Url]| urls.iter().any(|url| url.scheme().is_tls());
         if is_peer {
-            let (tls, uris) = (&self.peer_tls, &self.peer_cert_allowed_uris);
             let has_tls = any_tls(&self.listen_peer_urls);
-            return Port { kind: "peer", prefix: "peer-", tls, uris, has_tls };
+            return Port { kind: "peer", prefix: "peer-", tls: &self.peer_tls, has_tls };
         }
-        let (tls, uris) = (&self.client_tls, &self.client_cert_allowed_uris);
         let has_tls = any_tls(&self.listen_client_urls)
             || any_tls(&self.listen_client_http_urls)
             || any_tls(&self.listen_metrics_urls);
-        Port { kind: "client", prefix: "", tls, uris, has_tls }
+        Port { kind: "client", prefix: "", tls: &self.client_tls, has_tls }
     }
 }
 

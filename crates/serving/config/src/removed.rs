@@ -9,7 +9,7 @@
 use Meaning::{Gate, Renamed, Stable};
 
 use super::flags::{Flag, find};
-use super::gates::set_feature_gates;
+use super::syntax::GATES;
 use super::value::{Form, parse_bool};
 use super::{Config, Notice};
 
@@ -122,7 +122,7 @@ impl RemovedFlag {
             Gate(gate) => {
                 let setting = format!("{gate}={}", parse_bool(value)?);
                 if !config.feature_gates.contains_key(gate) {
-                    set_feature_gates(config, &setting)?;
+                    GATES.set(&mut config.feature_gates, &setting)?;
                 }
                 deprecated(&format!("feature-gates={setting}"))
             }

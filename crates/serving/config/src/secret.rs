@@ -1,36 +1,27 @@
 //! Hides passwords and other secrets when flags and environment variables are logged.
 
+use super::flags::{Scope, find};
+
 /// The placeholder that is logged instead of a secret.
 pub(crate) const HIDDEN: &str = "***";
 
-/// A setting is secret if its name contains one of these words.
-const SECRET_WORDS: [&str; 3] = ["PASSWORD", "SECRET", "TOKEN"];
-
-/// Other secret settings. The discovery user may have the form `name:password`.
-const SECRET: [&str; 1] = ["DISCOVERY_USER"];
-
-/// Settings that are not secret although their names contain one of those words.
-const NOT_SECRET: [&str; 6] = [
-    "INITIAL_CLUSTER_TOKEN",
-    "AUTH_INIT_PASSWORD_FILE",
-    "AUTH_TOKEN",
-    "AUTH_TOKEN_TTL",
-    "DISCOVERY_TOKEN",
-    "AUTO_JOIN_PASSWORD_FILE",
-];
+/// A name that is not a flag counts as secret if it contains one of these words.
+const SECRET_WORDS: [&str; 3] = ["password", "secret", "token"];
 
 /// The parts of a value that suggest a secret key, or a URL with credentials.
 const MISPLACED_MARKS: [&str; 6] = ["@", "SECRET", "PASSWORD", "TOKEN=", "KEY=", "SIG="];
 
 /// The value of a flag or variable for the log: a placeholder if the value is secret.
 pub(crate) fn redact<'a>(name: &str, value: &'a str) -> &'a str {
-    let name = name.trim_start_matches('-').replace('-', "_").to_uppercase();
-    let name = name.strip_prefix("ETCD_").unwrap_or(&name);
-    let is_secret = SECRET.contains(&name)
-        || !NOT_SECRET.contains(&name) && SECRET_WORDS.iter().any(|mark| name.contains(mark));
+    let name = name.trim_start_matches('-').replace('_', "-").to_lowercase();
+    let name = name.strip_prefix("etcd-").unwrap_or(&name);
+    let is_secret = match find(name) {
+        Some(flag) => flag.scope == Scope::Secret,
+        None => SECRET_WORDS.iter().any(|word| name.contains(word)),
+    };
     // The backup flags take no secret, but one may be put there by mistake.
     let has_mark = |mark: &&str| value.to_uppercase().contains(mark);
-    let is_misplaced = (name.starts_with("BACKUP_") || name == "RESTORE_FROM")
+    let is_misplaced = (name.starts_with("backup-") || name == "restore-from")
         && MISPLACED_MARKS.iter().any(has_mark);
     if is_secret || is_misplaced { HIDDEN } else { value }
 }

@@ -1,6 +1,6 @@
 //! Compares the parser's results and errors with those of real etcd.
 
-use base::Retention;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 
@@ -603,4 +603,37 @@ fn flags_without_effect_are_reported() {
         config(&["--socket-reuse-address", "--snapshot", "--downgrade-check-time=1s", "--name=a"]);
     let flags: Vec<_> = config.flags_without_effect().map(|(flag, _)| flag).collect();
     assert_eq!(flags, ["socket-reuse-address", "downgrade-check-time", "snapshot"]);
+}
+
+#[test]
+fn the_defaults_come_from_the_table_of_flags() {
+    let config = Config::default();
+    assert_eq!((config.snapshot_count, config.max_concurrent_streams), (10_000, u32::MAX));
+    assert_eq!((config.data_dir.as_str(), config.given.len()), ("", 0));
+    assert_eq!(config.initial_cluster, format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}"));
+    assert_eq!(AutoJoin::default().user, "root");
+    assert_eq!(format!("{:?}", config.log), format!("{:?}", logging::Settings::default()));
+    let zero = Config { snapshot_count: 0, max_wals: 7, ..config };
+    assert_eq!(zero.or_default(|it| it.snapshot_count), 10_000);
+    assert_eq!(zero.or_default(|it| it.max_wals), 7);
+}
+
+#[test]
+fn shared_settings_are_comparable_and_hold_no_secret() {
+    let mut config = Config::default();
+    for (name, text) in [
+        ("name", "m1"),
+        ("auto-join-password", "hunter2"),
+        ("discovery-user", "root:hunter2"),
+        ("backup-to", "s3://key:hunter2@bucket"),
+        ("key-file", "hunter2.pem"),
+        ("peer-cert-allowed-cn", "b, a"),
+        ("backup-retention", "1d"),
+    ] {
+        flags::find(name).unwrap().set(&mut config, text).unwrap();
+    }
+    let shared = BTreeMap::from_iter(config.shared_settings());
+    assert!(!shared.contains_key("name") && shared.values().all(|it| !it.contains("hunter2")));
+    let names = ["key-file", "peer-cert-allowed-cn", "backup-retention", "max-txn-ops"];
+    assert_eq!(names.map(|name| shared[name].as_str()), ["set", "a,b", "24h0m0s", "128"]);
 }

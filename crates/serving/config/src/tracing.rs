@@ -1,29 +1,22 @@
 //! The flags for distributed tracing.
 
-/// The values of the distributed tracing flags.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tracing {
-    /// Whether spans are exported.
-    pub enabled: bool,
-    /// The `host:port` of the OTLP collector.
-    pub address: String,
-    /// The `service.name` attribute of the exported spans.
-    pub service_name: String,
-    /// The `service.instance.id` attribute, which identifies this member.
-    pub instance_id: String,
-    /// The number of requests to sample per million.
-    pub sampling_rate: i64,
-}
+use super::groups::group;
 
-impl Default for Tracing {
-    fn default() -> Self {
-        Self {
-            enabled: false,
-            address: "localhost:4317".to_owned(),
-            service_name: "etcd".to_owned(),
-            instance_id: String::new(),
-            sampling_rate: 0,
-        }
+group! {
+    tracing:
+    /// The values of the distributed tracing flags.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Tracing {
+        /// Whether spans are exported.
+        pub enabled: bool,
+        /// The `host:port` of the OTLP collector.
+        pub address: String,
+        /// The `service.name` attribute of the exported spans.
+        pub service_name: String,
+        /// The `service.instance.id` attribute, which identifies this member.
+        pub instance_id: String,
+        /// The number of requests to sample per million.
+        pub sampling_rate: i64,
     }
 }
 

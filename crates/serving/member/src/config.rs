@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Clock, LogIndex, MemberId, Revision, Term};
+use base::{Clock, LogIndex, Revision, Term};
 use node::requests::lease;
 use node::start::Stamp;
-use node::{CommitPace, NodeConfig, Priority};
-use proto::membershippb::Attributes;
+use node::{NodeConfig, Priority};
 use proto::raftpb::Entry;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
@@ -17,8 +16,8 @@ use worker::Saved;
 use worker::bootstrap::{self, FileOptions, Forced, Identity, InitialMember, Role, StartError};
 use worker::pump::Report;
 
+use super::Network;
 use super::threads::index_build;
-use super::{Network, SERVER_VERSION};
 
 /// How a new member gets its cluster. Ignored if the data directory already has a log.
 #[derive(Debug, Clone)]
@@ -41,10 +40,6 @@ pub enum Beginning {
 pub struct MemberConfig {
     /// The data directory.
     pub dir: DataDir,
-    /// The member's name.
-    pub name: String,
-    /// The URLs that the member advertises to clients.
-    pub client_urls: Vec<String>,
     /// How the member gets its cluster if the data directory is new.
     pub beginning: Beginning,
     /// Whether the member removes all other members and continues alone (`--force-new-cluster`).
@@ -61,49 +56,25 @@ pub struct MemberConfig {
     pub network: Option<Network>,
     /// The options for the write-ahead log and the database.
     pub files: FileOptions,
-    /// The heartbeat interval, which is the length of a raft tick.
-    pub heartbeat: Duration,
-    /// The election timeout, in ticks.
-    pub election_ticks: u32,
-    /// Whether a candidate asks for pre-votes first.
-    pub pre_vote: bool,
-    /// Whether a leader with a stalled disk or slow links transfers leadership automatically.
-    pub hands_over: bool,
-    /// Whether this member serves clients while it is a learner.
-    pub is_replica: bool,
+    /// The options of the node. The member fills in its ID.
+    pub node: NodeConfig,
+    /// The options of the store. The member fills in its ID and what depends on its threads.
+    pub store: StoreOptions,
     /// How much this member is preferred as the leader.
-    pub priority: Priority,
-    /// The number of applied entries between two raft snapshots.
-    pub snapshot_count: u64,
-    /// The number of applied entries that are kept in memory for slow followers.
-    pub catchup_entries: u64,
-    /// The limits that trigger a database commit.
-    pub commit_pace: CommitPace,
-    /// The space quota; `None` means unlimited.
-    pub quota_bytes: Option<u64>,
+    pub leader_priority: Priority,
     /// The maximum size of an encoded request.
-    pub request_bytes_max: usize,
-    /// The number of rows that a compaction examines in one batch.
-    pub compaction_batch: usize,
-    /// See [`StoreOptions::hashed_bytes_max`].
-    pub hashed_bytes_max: u64,
-    /// The pause between two compaction batches; with `None` the worker only yields.
-    pub compaction_pause: Option<Duration>,
-    /// How many old log segments and how many snapshots to keep; 0 means all.
-    pub retained: (usize, usize),
-    /// The maximum number of learners in the cluster.
-    pub learners_max: usize,
-    /// How long a simple token stays valid after its last use.
-    pub token_ttl: Duration,
-    /// Whether the v2 API is served.
-    pub serves_v2: bool,
-    /// Whether to delete the v2 keys of an older etcd if the v2 API is not served.
-    pub drops_v2: bool,
+    pub max_request_bytes: usize,
+    /// The pause between two compaction batches; with `None` the worker chooses it.
+    pub compaction_sleep_interval: Option<Duration>,
+    /// How many old log segments to keep; 0 means all.
+    pub max_wals: usize,
+    /// How many snapshots to keep; 0 means all.
+    pub max_snapshots: usize,
 }
 
 impl MemberConfig {
     pub(super) fn election(&self) -> Duration {
-        self.heartbeat * self.election_ticks
+        self.node.heartbeat * self.node.election_ticks
     }
 
     /// Opens the data directory, after creating it if the member is new.
@@ -116,26 +87,18 @@ impl MemberConfig {
         let (dir, files) = (&self.dir, &self.files);
         match &self.beginning {
             Beginning::Found { members, token } => {
-                bootstrap::create(disk, dir, &self.name, members, token, files)?;
+                bootstrap::create(disk, dir, &self.node.attributes.name, members, token, files)?;
             }
             Beginning::Join(identity) => bootstrap::join(disk, dir, *identity, files)?,
             Beginning::Resume => {}
         }
         let options = |identity: Identity| StoreOptions {
             member: identity.member,
-            quota_bytes: self.quota_bytes,
-            min_lease_ttl: lease::minimum_ttl(self.heartbeat, self.election_ticks),
-            compaction_batch: self.compaction_batch,
-            hashed_bytes_max: self.hashed_bytes_max,
-            learners_max: self.learners_max,
-            server_version: SERVER_VERSION,
-            token_ttl: self.token_ttl,
+            min_lease_ttl: lease::minimum_ttl(self.node.heartbeat, self.node.election_ticks),
             omits_foreign_ranges: true,
             defers_long_rows: true,
-            serves_v2: self.serves_v2,
-            drops_v2: self.drops_v2,
             join: index_build::run_in_parallel,
-            ..StoreOptions::default()
+            ..self.store.clone()
         };
         let role = match (self.force_new_cluster, self.are_peers_confirmed) {
             (true, _) => Role::Leaver,
@@ -162,35 +125,13 @@ impl MemberConfig {
         }
         if let Some(census) = opened.dropped_v2() {
             observer.dropping_v2(census);
-        } else if self.drops_v2 {
+        } else if self.store.drops_v2 {
             observer.no_v2_to_drop();
         }
         if let Some(census) = opened.migrate_v2(clock.now())? {
             observer.v2_keys_imported(census);
         }
         Ok(opened)
-    }
-
-    pub(super) fn node(&self, member: MemberId, clock: &dyn Clock) -> NodeConfig {
-        let attributes =
-            Attributes { name: self.name.clone(), client_urls: self.client_urls.clone() };
-        NodeConfig {
-            member,
-            attributes,
-            heartbeat: self.heartbeat,
-            election_ticks: self.election_ticks,
-            pre_vote: self.pre_vote,
-            hands_over: self.hands_over,
-            is_replica: self.is_replica,
-            snapshot_count: self.snapshot_count,
-            catchup_entries: self.catchup_entries,
-            bounds: node::Bounds::default(),
-            commit_pace: self.commit_pace,
-            server_version: SERVER_VERSION,
-            // Raft mixes in the member's ID, so members that start in the same millisecond still
-            // get different election timeouts.
-            seed: clock.unix_ms(),
-        }
     }
 }
 

@@ -69,9 +69,6 @@ use network::{Mailbox, PeerSender, Received};
 pub use threads::pause::pause;
 use waiters::{Gone, Waiters, Waiting};
 
-/// The major and minor etcd version that this server announces.
-const SERVER_VERSION: (u64, u64) = base::etcd::LINE;
-
 /// How long to wait for a membership change or a leadership transfer if the client sets no earlier
 /// deadline. etcd does not apply the request timeout to either.
 pub const CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -127,7 +124,7 @@ struct Inner {
     store: Arc<Shared>,
     transport: Option<Transport>,
     ids: Arc<RequestIds>,
-    request_bytes_max: usize,
+    max_request_bytes: usize,
     request_timeout: Duration,
     election: Duration,
     priority: Priority,
@@ -262,7 +259,7 @@ impl Member {
         let Identity { member: id, cluster } = opened.identity;
         let ids = Arc::new(RequestIds::new(id, config.first_request_id));
         let store = opened.store.handle();
-        let node = config.node(id, &*clock);
+        let node = node::NodeConfig { member: id, ..config.node.clone() };
         let links = Arc::new(Links::new(&opened));
         let files = DataFiles {
             disk: Arc::clone(&disk),
@@ -308,7 +305,7 @@ impl Member {
         peers.set_members(&store);
         let election = config.election();
         let request_timeout = node::node::request_timeout(election);
-        let (request_bytes_max, priority) = (config.request_bytes_max, config.priority);
+        let (max_request_bytes, priority) = (config.max_request_bytes, config.leader_priority);
         let parts = threads::Parts { config, node, opened, files, peers, clock, observer };
         let threads = threads::spawn(parts, apply, Arc::clone(&ids), &links)?;
         Ok(Self(Arc::new(Inner {
@@ -318,7 +315,7 @@ impl Member {
             store,
             transport,
             ids,
-            request_bytes_max,
+            max_request_bytes,
             request_timeout,
             election,
             priority,
@@ -493,7 +490,7 @@ impl Member {
         id: RequestId,
         data: Bytes,
     ) -> Result<AppliedRequest, Rejected> {
-        if data.len() > self.0.request_bytes_max {
+        if data.len() > self.0.max_request_bytes {
             return Err(Rejected::RequestTooLarge);
         }
         let links = &self.0.links;

@@ -39,7 +39,7 @@ use worker::{DataFiles, Reception};
 
 use super::history::OwnHistory;
 use super::inbox::Offered;
-use super::{INBOX_MAX, Links, Observer, SERVER_VERSION};
+use super::{INBOX_MAX, Links, Observer};
 
 /// The inbox capacity for messages from other members, in addition to the capacity for client
 /// requests. etcd queues 4096 proposals and 4096 other messages.
@@ -282,7 +282,7 @@ async fn save(
     let (pieces, arriving) = mpsc::channel(PIECES_MAX);
     let writing = tokio::task::spawn_blocking(move || {
         let written = fill(&*files.disk, reception.path(), arriving);
-        reception.finish(written, SERVER_VERSION).map_err(|error| error.to_string())
+        reception.finish(written, base::etcd::LINE).map_err(|error| error.to_string())
     });
     let received = forward(&mut body, pieces).await;
     let written = writing.await.map_err(|error| error.to_string())?;

@@ -174,15 +174,15 @@ pub fn algorithms(suites: &[String], min: &str, max: &str) -> Result<Algorithms,
 
 /// Converts the TLS flags of the client ports to settings, without regard to auto TLS.
 pub fn client_settings(config: &Config) -> Settings {
-    settings_of(&config.client_tls, &config.client_cert_allowed_uris)
+    settings_of(&config.client_tls)
 }
 
 /// Converts the TLS flags of the peer ports to settings, without regard to auto TLS.
 pub fn peer_settings(config: &Config) -> Settings {
-    settings_of(&config.peer_tls, &config.peer_cert_allowed_uris)
+    settings_of(&config.peer_tls)
 }
 
-fn settings_of(flags: &config::Tls, allowed_uris: &[String]) -> Settings {
+fn settings_of(flags: &config::Tls) -> Settings {
     Settings {
         cert_file: flags.cert_file.clone(),
         key_file: flags.key_file.clone(),
@@ -193,7 +193,7 @@ fn settings_of(flags: &config::Tls, allowed_uris: &[String]) -> Settings {
         crl_file: flags.crl_file.clone(),
         allowed_cns: flags.allowed_cns.clone(),
         allowed_hostnames: flags.allowed_hostnames.clone(),
-        allowed_uris: allowed_uris.to_vec(),
+        allowed_uris: flags.allowed_uris.clone(),
         names_by_uri: false,
         checks_client_address: !flags.skip_client_san_verification,
         server_name: String::new(),

@@ -84,7 +84,7 @@ impl Leadership {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let (heartbeat, election) = (config.heartbeat, config.heartbeat * config.election_ticks);
         let health = Health { heartbeat, election, ..Health::default() };
-        Self { health, moves_automatically: config.hands_over, ..Self::default() }
+        Self { health, moves_automatically: config.auto_move_leader, ..Self::default() }
     }
 
     pub(crate) fn is_transferring(&self) -> bool {

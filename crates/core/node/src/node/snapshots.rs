@@ -35,7 +35,7 @@ const COMPACT_EVERY: u64 = 100;
 /// [`COMPACT_EVERY`] is reached. A hundred can take 150 MB.
 const EXCESS_FRACTION: usize = 16;
 
-/// A silent member may lag by `catchup_entries` for each this many bytes of the database. By
+/// A silent member may lag by the catch-up entries for each this many bytes of the database. By
 /// default that is one entry for 3 KB, which take about as long to send as an entry takes to apply.
 const CATCHUP_DATABASE_BYTES: u64 = 16 << 20;
 
@@ -121,7 +121,7 @@ impl Node {
     /// The index below which a snapshot is the faster way for a silent member to catch up.
     fn horizon(&self, applied: LogIndex) -> LogIndex {
         let factor = (self.state.database_bytes() / CATCHUP_DATABASE_BYTES).max(1);
-        let entries = self.config.catchup_entries.saturating_mul(factor);
+        let entries = self.config.snapshot_catchup_entries.saturating_mul(factor);
         LogIndex(applied.0.saturating_sub(entries).max(1))
     }
 
@@ -230,7 +230,7 @@ impl Node {
         if is_early && held <= bytes_max + bytes_max / EXCESS_FRACTION {
             return;
         }
-        let mut keep = self.config.catchup_entries;
+        let mut keep = self.config.snapshot_catchup_entries;
         if held > bytes_max {
             // The entries are large, so keep only the fraction that fits the size limit.
             let share = bytes_max as u64 * 100 / held as u64;

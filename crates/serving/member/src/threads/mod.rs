@@ -174,14 +174,14 @@ pub(super) fn spawn(
         opened.snapshots.clone(),
         Arc::clone(&files.disk),
         config.dir.wal().into(),
-        config.retained,
+        (config.max_wals, config.max_snapshots),
         Arc::clone(clock),
     );
     let options = ApplyOptions {
         member: node.member,
         ids: Arc::clone(&ids),
         clock: Arc::clone(clock),
-        compaction_pause: config.compaction_pause,
+        compaction_pause: config.compaction_sleep_interval,
     };
     let apply = ApplyWorker::new(opened.store, Arc::clone(&exchange), files, options);
     let responder = Responder::new(
@@ -207,7 +207,8 @@ pub(super) fn spawn(
         wakes: Wakes::default(),
     };
     let (member, watched) = (node.member, Arc::clone(&shared));
-    let node = Node::new(node, started, ids, Box::new(shared))?.with_priority(config.priority);
+    let node =
+        Node::new(node, started, ids, Box::new(shared))?.with_priority(config.leader_priority);
     let core = Pump::new(node, member, exchange);
 
     let thread = |name| Thread::start(name, &config.dir);

@@ -35,8 +35,6 @@ fn config() -> MemberConfig {
     let peer_urls = vec!["http://localhost:2380".to_owned()];
     MemberConfig {
         dir: DataDir::new(PathBuf::from("default.etcd")),
-        name: "default".into(),
-        client_urls: vec!["http://localhost:2379".into()],
         beginning: Beginning::Found {
             members: vec![InitialMember { name: "default".into(), peer_urls }],
             token: "etcd-cluster".into(),
@@ -50,25 +48,30 @@ fn config() -> MemberConfig {
             wal: wal::Options { segment_bytes: 1 << 16, sync: true },
             database: bolt::Options::default(),
         },
-        heartbeat: Duration::from_millis(100),
-        election_ticks: 10,
-        pre_vote: true,
-        hands_over: true,
-        is_replica: false,
-        priority: node::Priority::default(),
-        snapshot_count: 50,
-        catchup_entries: 20,
-        commit_pace: node::CommitPace::default(),
-        quota_bytes: None,
-        request_bytes_max: 4096,
-        compaction_batch: 10,
-        hashed_bytes_max: store::HASHED_BYTES_MAX,
-        compaction_pause: None,
-        retained: (5, 5),
-        learners_max: 1,
-        token_ttl: Duration::from_secs(300),
-        serves_v2: false,
-        drops_v2: false,
+        node: node::NodeConfig {
+            member: base::MemberId::NONE,
+            attributes: proto::membershippb::Attributes {
+                name: "default".into(),
+                client_urls: vec!["http://localhost:2379".into()],
+            },
+            heartbeat: Duration::from_millis(100),
+            election_ticks: 10,
+            pre_vote: true,
+            auto_move_leader: true,
+            replica: false,
+            snapshot_count: 50,
+            snapshot_catchup_entries: 20,
+            bounds: node::Bounds::default(),
+            commit_pace: node::CommitPace::default(),
+            server_version: base::etcd::LINE,
+            seed: 0,
+        },
+        store: store::StoreOptions { quota_bytes: None, compaction_batch: 10, ..<_>::default() },
+        leader_priority: node::Priority::default(),
+        max_request_bytes: 4096,
+        compaction_sleep_interval: None,
+        max_wals: 5,
+        max_snapshots: 5,
     }
 }
 
@@ -179,7 +182,8 @@ fn a_physical_compaction_is_answered_when_its_rows_are_gone() {
 #[test]
 fn a_member_whose_quota_is_used_up_raises_the_alarm() {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
-    let config = MemberConfig { quota_bytes: Some(1), ..config() };
+    let mut config = config();
+    config.store.quota_bytes = Some(1);
     let clock = Arc::new(SystemClock::start());
     let member = Member::start(config, disk, clock, Arc::new(NoObserver)).unwrap();
     block_on(async {

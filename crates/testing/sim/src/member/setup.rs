@@ -28,7 +28,7 @@ pub struct Setup {
     /// Whether the member holds a pre-vote before an election.
     pub pre_vote: bool,
     /// Whether the member has `--auto-move-leader`.
-    pub hands_over: bool,
+    pub auto_move_leader: bool,
     /// Whether the member has `--replica`.
     pub is_replica: bool,
     /// How much the member is preferred as the leader.
@@ -62,7 +62,7 @@ impl Setup {
         self.heartbeat = Duration::from_millis(heartbeat_ms.into());
         self.election_ticks = *rng.pick(&[500, 1_000, 1_000, 2_000]) / heartbeat_ms;
         self.pre_vote = plan.pre_vote || rng.one_in(2);
-        self.hands_over = plan.pre_vote || rng.one_in(2);
+        self.auto_move_leader = plan.pre_vote || rng.one_in(2);
         self.priority = *rng.pick(&plan.priorities);
         self.checkpoints = *rng.pick(&[Checkpoints::On, Checkpoints::Persisted]);
     }

@@ -64,7 +64,7 @@ impl World {
             heartbeat: HEARTBEAT,
             election_ticks: self.plan.election_ticks,
             pre_vote: self.plan.pre_vote,
-            hands_over: true,
+            auto_move_leader: true,
             // Two of three members that an operator adds.
             is_replica: self.number_of_added(id).is_some_and(|number| !number.is_multiple_of(3)),
             checkpoints: Checkpoints::Persisted,

@@ -290,10 +290,10 @@ impl Runner {
             heartbeat: Duration::from_millis(100),
             election_ticks: 10,
             pre_vote: args.text("prevote") == Some("true"),
-            hands_over: args.text("hands-over") != Some("false"),
-            is_replica: false,
+            auto_move_leader: args.text("hands-over") != Some("false"),
+            replica: false,
             snapshot_count: args.number("snapshot-count", 10_000)?,
-            catchup_entries: args.number("catchup", 5_000)?,
+            snapshot_catchup_entries: args.number("catchup", 5_000)?,
             bounds: ::node::Bounds {
                 unapplied_bytes: args.number("unapplied-bytes", 64 << 20)?.try_into()?,
                 purge_interval: Duration::from_millis(args.number("purge-ms", 30_000)?),
