@@ -55,7 +55,7 @@ func TestPipelineCoversAllRoutes(t *testing.T) {
 	for file, pattern := range map[string]string{
 		"http/forwarded.rs": `"(/[a-z][a-z/]*)"`, "http/peer.rs": `"(/[a-z][a-z/]*)"`, "http/probes.rs": `"(/[a-z][a-z/]*)"`,
 		"v2/mod.rs": `"(/v2/[a-z/]+)"`, "v2/discovery.rs": `NEW: &str = "(.*)"`,
-		"../../../serving/grpc/src/json/routes.rs": `\("([a-z/-]+)", "(?:etcdserverpb|v3)`,
+		"../../../core/proto/src/generated/methods.rs": `"(/v3/[a-z/-]+)"`,
 	} {
 		source, err := os.ReadFile(filepath.Join(harness.Root(), "../crates/server/src/protocols", file))
 		found := regexp.MustCompile(pattern).FindAllStringSubmatch(string(source), -1)
@@ -64,9 +64,6 @@ func TestPipelineCoversAllRoutes(t *testing.T) {
 		}
 		for _, match := range found {
 			route := match[1]
-			if !strings.HasPrefix(route, "/") {
-				route = "/v3/" + route
-			}
 			if !slices.ContainsFunc(covered, func(path string) bool { return strings.HasPrefix(path, route) }) {
 				t.Errorf("%s of %s is not tested", route, file)
 			}

@@ -21,11 +21,11 @@ import (
 
 // servedMethods reads the server's table of methods, and returns the path for each name.
 func servedMethods(t *testing.T) map[string]string {
-	source, err := os.ReadFile(filepath.Join(harness.Root(), "../crates/serving/grpc/src/method.rs"))
+	source, err := os.ReadFile(filepath.Join(harness.Root(), "../crates/core/proto/src/generated/methods.rs"))
 	check(t, err)
 	paths := map[string]string{}
-	for _, match := range regexp.MustCompile(`(\w+)\s+"([\w.]+)"\s+"(\w+)"\s+\w+;`).FindAllStringSubmatch(string(source), -1) {
-		paths[match[1]] = "/" + match[2] + "/" + match[3]
+	for _, match := range regexp.MustCompile(`"(/\S+)" => Some\(Self::(\w+)\)`).FindAllStringSubmatch(string(source), -1) {
+		paths[match[2]] = match[1]
 	}
 	return paths
 }

@@ -101,15 +101,11 @@ func TestReferenceOfCommandsIsCurrent(t *testing.T) {
 func TestReferenceOfAPIIsCurrent(t *testing.T) {
 	body := "Members serve these methods over gRPC, and as JSON to `POST` requests. In JSON, bytes are encoded in base64, and\n" +
 		"64-bit numbers are strings. All services but `quorate.v1.Explorer` are etcd's, with a few [differences](../../COMPAT.md).\n"
-	routes := read(t, "crates/serving/grpc/src/json/routes.rs")
-	method := regexp.MustCompile(`rpc (\w+)\((stream )?(\w+)\) returns \((stream )?(\w+)\)`)
+	method := regexp.MustCompile(`(?:// @ (/\S+).*\n\s*)?rpc (\w+)\((stream )?(\w+)\) returns \((stream )?(\w+)\)`)
 	link := func(name string) string { return fmt.Sprintf("[%s](#%s)", name, strings.ToLower(name)) }
 	messages := "\n## Messages\n"
 	for _, file := range []string{"rpc", "v3lockpb", "v3electionpb", "quorate", "mvccpb", "authpb"} {
-		source, prefix := read(t, "crates/core/proto/proto/"+file+".proto"), "/v3/"
-		if file == "quorate" {
-			prefix = "/quorate/v1/"
-		}
+		source := read(t, "crates/core/proto/proto/"+file+".proto")
 		scope := regexp.MustCompile(`package (\S+);`).FindStringSubmatch(source)[1]
 		items := regexp.MustCompile(`(?m)^(?://.*\n)*(service|message|enum) (\w+) \{(?:.*\}$|(?s:.*?)^\})`)
 		for _, item := range items.FindAllStringSubmatch(source, -1) {
@@ -121,10 +117,10 @@ func TestReferenceOfAPIIsCurrent(t *testing.T) {
 			body += "\n## " + service + "\n\n| method | request | response | JSON path |\n|---|---|---|---|\n"
 			for _, m := range method.FindAllStringSubmatch(item[0], -1) {
 				path := "none"
-				if route := regexp.MustCompile(`"(\S+)", "` + service + "/" + m[1] + `"`).FindStringSubmatch(routes); route != nil {
-					path = "`" + prefix + route[1] + "`"
+				if m[1] != "" {
+					path = "`" + m[1] + "`"
 				}
-				body += fmt.Sprintf("| `%s` | %s | %s | %s |\n", m[1], m[2]+link(m[3]), m[4]+link(m[5]), path)
+				body += fmt.Sprintf("| `%s` | %s | %s | %s |\n", m[2], m[3]+link(m[4]), m[5]+link(m[6]), path)
 			}
 		}
 	}

@@ -3,7 +3,7 @@
 //! The generated code is committed, so that a build needs neither `protoc` nor a build script. A
 //! test regenerates it and fails if the committed files differ.
 //!
-//! The message structs and their JSON descriptor tables go to `crates/core/proto`. The services go
+//! The message structs and the tables of `tables` go to `crates/core/proto`. The services go
 //! to `crates/serving/rpc`, as one static per method that names its request and response types.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use prost_build::{Module, Service, ServiceGenerator};
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 
-use crate::jsontable;
+use crate::tables;
 
 /// The `.proto` files to compile. Their imports are resolved in the same directory.
 const FILES: [&str; 16] = [
@@ -74,7 +74,9 @@ fn generate(root: &Path, messages: &Path, services: &Path) -> Result<()> {
     let mut config = prost_build::Config::new();
     config.out_dir(messages).bytes(["."]).disable_comments(["."]);
     config.compile_fds(descriptors.clone()).context("generating messages")?;
-    fs::write(messages.join("json.rs"), jsontable::generate(&descriptors)?)?;
+    fs::write(messages.join("json.rs"), tables::json(&descriptors)?)?;
+    fs::write(messages.join("methods.rs"), tables::methods(&descriptors)?)?;
+    fs::write(messages.join("shapes.rs"), tables::shapes(&descriptors)?)?;
 
     fs::write(services.join("services.rs"), generate_services(descriptors)?)?;
     Ok(())

@@ -11,11 +11,11 @@ mod dist;
 mod fuzz;
 mod go_tests;
 mod job;
-#[cfg(feature = "codegen")]
-mod jsontable;
 mod prove;
 mod release;
 mod subject;
+#[cfg(feature = "codegen")]
+mod tables;
 mod test_build;
 mod tidy;
 mod tools;

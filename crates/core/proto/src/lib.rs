@@ -4,10 +4,10 @@
 //! instead of copying values. The proto2 packages (`raftpb`, `walpb`, `snappb`) preserve field
 //! presence.
 //!
-//! The [`json`] module converts client requests and responses to and from JSON. [`Rejected`] lists
-//! the errors of the API, and [`metrics`] reads a member's `/metrics`.
+//! [`method`] lists the methods of the API, and [`Rejected`] its errors. [`json`] converts requests
+//! and responses to and from JSON.
 //!
-//! *Absent.* The gRPC services are in the `rpc` crate. This crate defines only the structure of
+//! *Absent.* The gRPC client is in the `rpc` crate. This crate defines only the structure of
 //! messages, not their semantics.
 //!
 //! *Contract.* `api/` and `server/storage/wal/walpb` of etcd v3.7, `raftpb` of raft v3.7.0.
@@ -15,6 +15,7 @@
 mod depth;
 pub mod json;
 mod member;
+pub mod method;
 mod rejected;
 #[cfg(feature = "search")]
 mod search;

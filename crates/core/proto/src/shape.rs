@@ -4,7 +4,7 @@
 //! fields, and also into protobuf groups, which it skips even in unknown fields. A request or file
 //! consisting only of `{` bytes, each of which opens a group, would therefore crash the process. So
 //! [`decode`] first scans the bytes iteratively. A [`Shape`] tells the scan which fields are nested
-//! messages and which are plain values.
+//! messages and which are plain values. `cargo xtask codegen` writes the shapes.
 //!
 //! *Invariants.* The scan visits every field that the decoder visits, and may continue where the
 //! decoder would fail. It rejects only nesting beyond [`LEVELS_MAX`] or [`GROUPS_MAX`], which no
@@ -15,11 +15,7 @@ use prost::Message;
 use prost::encoding::decode_varint;
 use thiserror::Error;
 
-use crate::quorate::v1 as quorate;
-use crate::{
-    DepthError, authpb, etcdserverpb, health, leasepb, membershippb, mvccpb, next_field, raftpb,
-    snappb, v3electionpb, v3lockpb, walpb,
-};
+use crate::{DepthError, next_field};
 
 /// The maximum nesting depth of messages. Each nested transaction adds two levels.
 pub const LEVELS_MAX: usize = 1_100;
@@ -123,186 +119,20 @@ fn skip_group(number: u64, rest: &mut &[u8]) -> Result<bool, DepthError> {
     Ok(true)
 }
 
-static FLAT: Shape = Shape { nested: &[] };
+#[rustfmt::skip]
+mod table {
+    use super::{Shape, Shaped};
 
-macro_rules! shapes {
-    ($($static:ident $package:ident::$message:ident: $($number:literal $inner:ident)*;)*) => {
-        $(
-            static $static: Shape = Shape { nested: &[$(($number, &$inner)),*] };
-
-            impl Shaped for $package::$message {
-                const SHAPE: &'static Shape = &$static;
-            }
-        )*
-
-        #[cfg(test)]
-        const SHAPED: &[(&str, &str, &Shape)] =
-            &[$((stringify!($package), stringify!($message), &$static)),*];
-    };
-}
-
-macro_rules! flat {
-    ($($package:ident: $($message:ident)*;)*) => {
-        $($(impl Shaped for $package::$message {
-            const SHAPE: &'static Shape = &FLAT;
-        })*)*
-
-        #[cfg(test)]
-        const FLAT_MESSAGES: &[(&str, &str)] =
-            &[$($((stringify!($package), stringify!($message))),*),*];
-    };
-}
-
-flat! {
-    etcdserverpb:
-        AlarmMember AlarmRequest AuthDisableRequest AuthEnableRequest AuthRoleAddRequest
-        AuthRoleDeleteRequest AuthRoleGetRequest AuthRoleListRequest AuthRoleRevokePermissionRequest
-        AuthStatusRequest AuthUserChangePasswordRequest AuthUserDeleteRequest AuthUserGetRequest
-        AuthUserGrantRoleRequest AuthUserListRequest AuthUserRevokeRoleRequest AuthenticateRequest
-        CompactionRequest DefragmentRequest DeleteRangeRequest DowngradeRequest HashKvRequest
-        HashRequest LeaseGrantRequest LeaseKeepAliveRequest LeaseLeasesRequest LeaseRevokeRequest
-        LeaseTimeToLiveRequest MemberAddRequest MemberListRequest MemberPromoteRequest
-        MemberRemoveRequest MemberUpdateRequest Metadata MoveLeaderRequest PutRequest RangeRequest
-        Request SnapshotRequest StatusRequest;
-    health: HealthCheckRequest HealthListRequest;
-    leasepb: Lease;
-    mvccpb: KeyValue;
-    quorate: FindRequest HistoryRequest ListRequest OverviewRequest TopRequest UsageRequest;
-    raftpb: ConfChange ConfState HardState;
-    snappb: Snapshot;
-    v3electionpb: CampaignRequest LeaderKey LeaderRequest;
-    v3lockpb: LockRequest UnlockRequest;
-}
-
-shapes! {
-    INTERNAL etcdserverpb::InternalRaftRequest:
-        3 FLAT 4 FLAT 5 FLAT 6 TXN 7 FLAT 8 FLAT 9 FLAT 10 FLAT 11 CHECKPOINTS 100 FLAT 1000 FLAT
-        1011 FLAT 1012 FLAT 1013 FLAT 1100 USER_ADD 1101 FLAT 1102 FLAT 1103 FLAT 1104 FLAT
-        1105 FLAT 1106 FLAT 1107 FLAT 1200 FLAT 1201 FLAT 1202 FLAT 1203 PERMISSION 1204 FLAT
-        1300 FLAT 1301 ATTRIBUTES 1302 FLAT 9900 FLAT 10000 FLAT;
-    TXN etcdserverpb::TxnRequest: 1 FLAT 2 OP 3 OP;
-    OP etcdserverpb::RequestOp: 1 FLAT 2 FLAT 3 FLAT 4 TXN;
-    WATCH etcdserverpb::WatchRequest: 1 FLAT 2 FLAT 3 FLAT;
-    CHECKPOINTS etcdserverpb::LeaseCheckpointRequest: 1 FLAT;
-    USER_ADD etcdserverpb::AuthUserAddRequest: 3 FLAT;
-    PERMISSION etcdserverpb::AuthRoleGrantPermissionRequest: 2 FLAT;
-    ATTRIBUTES membershippb::ClusterMemberAttrSetRequest: 2 FLAT;
-    LEASE leasepb::LeaseInternalRequest: 1 FLAT;
-    RECORD walpb::Snapshot: 3 FLAT;
-    SNAPSHOT raftpb::Snapshot: 2 SNAPSHOT_METADATA;
-    SNAPSHOT_METADATA raftpb::SnapshotMetadata: 1 FLAT;
-    PROCLAIM v3electionpb::ProclaimRequest: 1 FLAT;
-    RESIGN v3electionpb::ResignRequest: 1 FLAT;
-    USER authpb::User: 4 FLAT;
-    ROLE authpb::Role: 2 FLAT;
-    EVENT mvccpb::Event: 2 FLAT 3 FLAT;
-    CHANGE raftpb::ConfChangeV2: 2 FLAT;
+    include!("generated/shapes.rs");
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use prost::encoding::encode_varint;
 
     use super::*;
     use crate::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest, WatchRequest};
-
-    const SOURCES: [(&str, &str); 12] = [
-        ("etcdserverpb", include_str!("generated/etcdserverpb.rs")),
-        ("health", include_str!("generated/grpc.health.v1.rs")),
-        ("leasepb", include_str!("generated/leasepb.rs")),
-        ("membershippb", include_str!("generated/membershippb.rs")),
-        ("mvccpb", include_str!("generated/mvccpb.rs")),
-        ("quorate", include_str!("generated/quorate.v1.rs")),
-        ("raftpb", include_str!("generated/raftpb.rs")),
-        ("snappb", include_str!("generated/snappb.rs")),
-        ("walpb", include_str!("generated/walpb.rs")),
-        ("authpb", include_str!("generated/authpb.rs")),
-        ("v3electionpb", include_str!("generated/v3electionpb.rs")),
-        ("v3lockpb", include_str!("generated/v3lockpb.rs")),
-    ];
-
-    /// Extracts the numbers and types of a message's message-typed fields from the generated code.
-    fn nested_in(package: &str, message: &str) -> Vec<(u64, String)> {
-        let (_, source) = SOURCES.iter().find(|(name, _)| *name == package).expect(package);
-        if source.contains(&format!("pub struct {message} {{}}")) {
-            return Vec::new();
-        }
-        let head = format!("pub struct {message} {{\n");
-        let body = source.split_once(&head).expect(message).1;
-        let body = body.split("\n}").next().unwrap_or_default();
-        let oneof = body.split_once("oneof = \"").and_then(|(_, rest)| rest.split('"').next());
-        // prost puts the variants of a oneof in a separate module.
-        let variants = oneof.and_then(|path| {
-            let (module, name) = path.split_once("::")?;
-            let module = source.split_once(&format!("pub mod {module} {{"))?.1;
-            module.split_once(&format!("pub enum {name} {{"))?.1.split("\n    }").next()
-        });
-        let mut found = Vec::new();
-        for part in [Some(body), variants].into_iter().flatten() {
-            for field in part.split("#[prost(message").skip(1) {
-                let tag = field.split_once("tag = \"").expect("a tag").1;
-                let number = tag.split('"').next().expect("a number").parse().expect("a number");
-                let kind = field.split_once('\n').expect("its type").1;
-                let kind = kind.split("#[").next().unwrap_or_default();
-                let words = kind.split(|c: char| !c.is_alphanumeric() && c != '_');
-                let known = ["Option", "Vec"];
-                let mut named = words.filter(|word| word.starts_with(char::is_uppercase));
-                // In a oneof the variant name precedes the type, so take the last capitalized word.
-                let kind = named.rfind(|word| !known.contains(word));
-                found.push((number, kind.expect("a type").to_owned()));
-            }
-        }
-        found.sort();
-        found
-    }
-
-    #[test]
-    fn shapes_match_the_generated_code() {
-        let shape_of = |name: &str| SHAPED.iter().find(|(_, known, _)| *known == name);
-        for (package, message) in FLAT_MESSAGES {
-            assert_eq!(nested_in(package, message), [], "{message}");
-        }
-        for (package, message, shape) in SHAPED {
-            let expected = nested_in(package, message);
-            assert!(!expected.is_empty());
-            let mut fields: Vec<_> = shape.nested.iter().collect();
-            fields.sort_by_key(|(number, _)| *number);
-            assert_eq!(fields.len(), expected.len(), "{message}");
-            for ((number, inner), (expected, kind)) in fields.into_iter().zip(expected) {
-                assert_eq!(*number, expected, "{message}");
-                match shape_of(&kind) {
-                    Some((_, _, shape)) => {
-                        assert!(std::ptr::eq(*inner, *shape), "{message} {kind}")
-                    }
-                    None => assert!(inner.nested.is_empty(), "{message} {kind}"),
-                }
-            }
-        }
-        let names: BTreeSet<_> = SHAPED.iter().map(|(package, name, _)| (package, name)).collect();
-        assert_eq!(names.len(), SHAPED.len());
-    }
-
-    #[test]
-    fn fields_that_are_not_listed_are_flat() {
-        // The shapes above mark these nested messages as FLAT, so they must contain no messages.
-        for (package, message) in [
-            ("etcdserverpb", "Compare"),
-            ("etcdserverpb", "LeaseCheckpoint"),
-            ("etcdserverpb", "RequestHeader"),
-            ("etcdserverpb", "InternalAuthenticateRequest"),
-            ("etcdserverpb", "AuthUserChangePasswordRequest"),
-            ("etcdserverpb", "WatchCreateRequest"),
-            ("membershippb", "Attributes"),
-            ("membershippb", "DowngradeInfoSetRequest"),
-            ("authpb", "Permission"),
-            ("authpb", "UserAddOptions"),
-            ("raftpb", "ConfChangeSingle"),
-        ] {
-            assert_eq!(nested_in(package, message), [], "{message}");
-        }
-    }
+    use crate::raftpb;
 
     fn inside(field: u64, body: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();

@@ -25,7 +25,6 @@ pub mod encoded;
 mod fuzz;
 mod item;
 pub mod json;
-pub mod method;
 
 pub mod plain;
 mod request;
@@ -39,6 +38,7 @@ pub use body::Body;
 pub use encoded::EncodedResponse;
 pub use http2::Head;
 pub use item::Item;
+pub use proto::method;
 pub use request::{BY_GATEWAY, BY_PROXY, CLIENT_API_VERSION, NO_EARLY_PROGRESS, Request};
 pub use response::{CONTENT_TYPE, GRPC_ENCODING, blocking, failure, success};
 pub use source::Source;

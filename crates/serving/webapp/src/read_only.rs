@@ -1,60 +1,34 @@
 //! The allowlist of a read-only console.
 //!
-//! *Invariants.* A method that is not listed is refused, so a new method cannot write by oversight.
-//! Snapshots and hashes change nothing, but are not listed: they read the whole database, and a
-//! snapshot also reveals the hashes of all passwords.
+//! *Invariants.* A method without the mark `console` is refused, so a new method cannot write by
+//! oversight.
 
 use grpc::json::Failure;
 use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{AlarmRequest, TxnRequest};
-use proto::json::Method;
-
-/// The methods that only read, whatever their request is.
-const READS: [&str; 20] = [
-    "/etcdserverpb.KV/Range",
-    "/etcdserverpb.Watch/Watch",
-    "/etcdserverpb.Lease/LeaseTimeToLive",
-    "/etcdserverpb.Lease/LeaseLeases",
-    "/etcdserverpb.Cluster/MemberList",
-    "/etcdserverpb.Maintenance/Status",
-    "/etcdserverpb.Auth/AuthStatus",
-    "/etcdserverpb.Auth/Authenticate",
-    "/etcdserverpb.Auth/UserGet",
-    "/etcdserverpb.Auth/UserList",
-    "/etcdserverpb.Auth/RoleGet",
-    "/etcdserverpb.Auth/RoleList",
-    "/v3electionpb.Election/Leader",
-    "/v3electionpb.Election/Observe",
-    "/quorate.v1.Explorer/List",
-    "/quorate.v1.Explorer/Usage",
-    "/quorate.v1.Explorer/Find",
-    "/quorate.v1.Explorer/History",
-    "/quorate.v1.Explorer/Top",
-    "/quorate.v1.Explorer/Overview",
-];
-
-const TXN: &str = "/etcdserverpb.KV/Txn";
-const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+use proto::method::{Info, Method};
 
 const REFUSED: Failure = Failure::constant(7, "this console is read-only");
 
 /// Whether [`check`] looks at the requests of this method.
-pub fn depends_on_request(method: &Method) -> bool {
-    matches!(method.path, TXN | ALARM)
+pub fn depends_on_request(method: &Info) -> bool {
+    matches!(method.method, Method::Txn | Method::Alarm)
 }
 
 /// Refuses an encoded request unless it is known to change nothing.
-pub fn check(method: &Method, request: &[u8]) -> Result<(), Failure> {
-    let is_read = match method.path {
+pub fn check(method: &Info, request: &[u8]) -> Result<(), Failure> {
+    let is_read = match method.method {
         // The depth is checked first, because decoding recurses.
-        TXN => {
+        Method::Txn => {
             proto::check_nesting(request, base::limits::TXN_DEPTH_MAX).is_ok()
                 && TxnRequest::decode(request).is_ok_and(|txn| only_reads(&txn))
         }
-        ALARM => AlarmRequest::decode(request).is_ok_and(|it| it.action == AlarmAction::Get as i32),
-        path => READS.contains(&path),
+        Method::Alarm => {
+            AlarmRequest::decode(request).is_ok_and(|it| it.action == AlarmAction::Get as i32)
+        }
+        _ => method.is_console,
     };
     if is_read { Ok(()) } else { Err(REFUSED) }
 }
@@ -69,18 +43,19 @@ fn only_reads(txn: &TxnRequest) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use proto::json::METHODS;
-
     use super::*;
 
-    fn allows(path: &str, json: &str) -> bool {
-        let method = METHODS.iter().find(|method| method.path == path).expect(path);
+    fn allows(method: Method, json: &str) -> bool {
+        let method = method.info();
         check(method, &proto::json::decode(method.request, json.as_bytes()).unwrap()).is_ok()
     }
 
     #[test]
-    fn every_listed_method_exists() {
-        assert!(READS.iter().all(|path| allows(path, "{}")));
+    fn reads_are_allowed_unless_they_reveal_the_whole_database() {
+        assert!(allows(Method::Range, "{}") && allows(Method::Overview, "{}"));
+        for method in [Method::Put, Method::LeaseKeepAlive, Method::Snapshot, Method::HashKv] {
+            assert!(!allows(method, "{}"), "{method:?}");
+        }
     }
 
     #[test]
@@ -91,7 +66,7 @@ mod tests {
             let mut operation = format!(r#"{{"{operation}":{{"key":"YQ=="}}}}"#);
             for branch in ["success", "failure"].into_iter().cycle().take(6) {
                 let txn = format!(r#"{{"{branch}":[{{"request_range":{{}}}},{operation}]}}"#);
-                assert_eq!(allows(TXN, &txn), expected, "{txn}");
+                assert_eq!(allows(Method::Txn, &txn), expected, "{txn}");
                 operation = format!(r#"{{"request_txn":{txn}}}"#);
             }
         }
@@ -99,9 +74,9 @@ mod tests {
 
     #[test]
     fn alarms_may_only_be_listed() {
-        assert!(allows(ALARM, "{}"));
+        assert!(allows(Method::Alarm, "{}"));
         for action in [r#""ACTIVATE""#, r#""DEACTIVATE""#, "9"] {
-            assert!(!allows(ALARM, &format!(r#"{{"action":{action}}}"#)), "{action}");
+            assert!(!allows(Method::Alarm, &format!(r#"{{"action":{action}}}"#)), "{action}");
         }
     }
 }

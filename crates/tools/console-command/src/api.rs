@@ -15,7 +15,8 @@ use grpc::{Body, Item};
 use http::{Response, StatusCode, header};
 use prost::Message;
 use proto::etcdserverpb::{AuthenticateRequest, WatchResponse};
-use proto::json::{self, Form, Method, Writer};
+use proto::json::{self, Form, Writer};
+use proto::method::{Info, Kind};
 use rpc::status::{Cause, of_cancel_reason};
 use rpc::{Client, EncodedRequest, Repeat};
 use tokio::sync::mpsc;
@@ -35,12 +36,12 @@ const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub(crate) async fn call(
     cluster: Cluster,
     overview: &Overview,
-    method: &'static Method,
+    method: &'static Info,
     request: Bytes,
 ) -> Result<Response<Body>, Failure> {
     let cluster =
         if matches!(method.path, SNAPSHOT | COMPACT) { cluster.for_long_call() } else { cluster };
-    if method.is_server_stream {
+    if method.kind != Kind::Unary {
         let messages = Messages::open(cluster, method, request).await.map_err(failure_of)?;
         return Ok(stream(method, messages));
     }
@@ -53,7 +54,7 @@ pub(crate) async fn call(
 async fn unary(
     cluster: Cluster,
     overview: &Overview,
-    method: &'static Method,
+    method: &'static Info,
     request: Bytes,
 ) -> Result<Bytes, Status> {
     let explorer = Explorer::new(Arc::new(cluster.clone()));
@@ -80,7 +81,7 @@ async fn unary(
     Ok(response.into())
 }
 
-fn effect(method: &Method, request: &[u8]) -> Repeat {
+fn effect(method: &Info, request: &[u8]) -> Repeat {
     let is_read = method.path == SNAPSHOT || read_only::check(method, request).is_ok();
     if is_read { Repeat::Read } else { Repeat::Never }
 }
@@ -92,7 +93,7 @@ enum Messages {
 }
 
 impl Messages {
-    async fn open(cluster: Cluster, method: &Method, request: Bytes) -> Result<Self, Status> {
+    async fn open(cluster: Cluster, method: &Info, request: Bytes) -> Result<Self, Status> {
         if method.path == rpc::explorer::TOP.path() {
             let top = Explorer::new(Arc::new(cluster)).top(&decode(request)?).await?;
             return Ok(Self::Top(Box::new(top)));
@@ -134,7 +135,7 @@ impl Messages {
 }
 
 /// Responds with one line for each message, and a last line for an error.
-fn stream(method: &'static Method, mut messages: Messages) -> Response<Body> {
+fn stream(method: &'static Info, mut messages: Messages) -> Response<Body> {
     let (lines, body) = mpsc::channel(LINES_AHEAD);
     tokio::spawn(async move {
         let sent = tokio::select! {
@@ -153,7 +154,7 @@ fn stream(method: &'static Method, mut messages: Messages) -> Response<Body> {
 }
 
 async fn send_lines(
-    method: &Method,
+    method: &Info,
     messages: &mut Messages,
     lines: &mpsc::Sender<Item>,
 ) -> Result<(), Failure> {
@@ -166,7 +167,7 @@ async fn send_lines(
     Ok(())
 }
 
-fn write_json(method: &Method, message: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
+fn write_json(method: &Info, message: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
     let mut writer = Writer::new(method.response, Form::Plain, out);
     let written = writer.push(message, out).and_then(|()| writer.end(out));
     written.map_err(|error: json::Malformed| failure_of(Status::internal(error.to_string())))

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grpc::Body;
-use grpc::json::{Failure, failure, routes};
+use grpc::json::{Failure, failure};
+use grpc::method::Info;
 use grpc::plain::response;
 use http::uri::Authority;
 use http::{HeaderMap, Request, Response, StatusCode, header, request};
@@ -75,7 +76,7 @@ impl Site {
         if !token.is_some_and(|token| self.sessions.lock().is_open(token.as_bytes())) {
             return Ok(no_session("this browser has no session"));
         }
-        let method = routes::find(&format!("/{name}")).ok_or(Failure::NOT_FOUND)?;
+        let method = Info::of_route(&format!("/{name}")).ok_or(Failure::NOT_FOUND)?;
         let bytes_max = self.cluster.settings().request_bytes_max;
         let text = read(body, bytes_max.saturating_mul(JSON_BYTES_PER_BYTE)).await?;
         let text = if text.trim_ascii().is_empty() { &b"{}"[..] } else { &text };

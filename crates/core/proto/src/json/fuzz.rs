@@ -3,7 +3,8 @@
 
 use fuzz_decoders::{Verdict, fuzz, mutate, mutate_text, pieces};
 
-use super::{Form, METHODS, Malformed, Message, Values, Writer, decode};
+use super::{Form, Malformed, Message, Values, Writer, decode};
+use crate::method::METHODS;
 
 const SAMPLES: [&str; 8] = [
     r#"{"key":"YQ==","rangeEnd":"Yg","limit":"5","sort_order":"DESCEND","keys_only":true}"#,

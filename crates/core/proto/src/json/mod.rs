@@ -118,24 +118,9 @@ pub struct Enum {
     pub values: &'static [(i32, &'static str)],
 }
 
-/// The descriptor of a gRPC method.
-#[derive(Debug)]
-pub struct Method {
-    /// The gRPC path of the method, such as `/etcdserverpb.KV/Put`.
-    pub path: &'static str,
-    /// The request message type.
-    pub request: &'static Message,
-    /// The response message type.
-    pub response: &'static Message,
-    /// Whether the client sends a stream of requests.
-    pub is_client_stream: bool,
-    /// Whether the server sends a stream of responses.
-    pub is_server_stream: bool,
-}
-
 #[rustfmt::skip]
 mod table {
-    use super::{Enum, Field, Kind, Message, Method};
+    use super::{Enum, Field, Kind, Message};
 
     include!("../generated/json.rs");
 }

@@ -247,8 +247,10 @@ fn malformed_protobuf_is_rejected() {
 #[test]
 fn fields_are_declared_in_the_order_of_their_numbers() {
     let mut seen: Vec<&'static Message> = Vec::new();
-    let mut left: Vec<_> =
-        METHODS.iter().flat_map(|method| [method.request, method.response]).collect();
+    let mut left: Vec<_> = crate::method::METHODS
+        .iter()
+        .flat_map(|method| [method.request, method.response])
+        .collect();
     while let Some(message) = left.pop() {
         if seen.iter().any(|known| std::ptr::eq(*known, message)) {
             continue;

@@ -10,7 +10,7 @@ use base::grpc::Code;
 use base::time::Timestamp;
 use bytes::Bytes;
 use grpc::method::Method;
-use proto::json::{Form, METHODS, Writer, put_base64};
+use proto::json::{Form, Writer, put_base64};
 use serde::Serialize;
 use store::auth::Right;
 
@@ -186,8 +186,7 @@ fn has_secret(method: Method) -> bool {
 
 /// Writes the request in the JSON format of the gateway.
 fn put_request(line: &mut Object, record: &Record) {
-    let (path, message) = (record.name.method.info().path, &record.message);
-    let Some(method) = METHODS.iter().find(|method| method.path == path) else { return };
+    let (method, message) = (record.name.method.info(), &record.message);
     if message.len() > REQUEST_BYTES_MAX {
         return line.put("requestBytesOmitted", &message.len());
     }
@@ -265,7 +264,7 @@ mod tests {
 
     #[test]
     fn requests_with_passwords_are_never_logged() {
-        let secret: Vec<_> = METHODS
+        let secret: Vec<_> = grpc::method::METHODS
             .iter()
             .filter(|method| {
                 method.request.fields.iter().any(|field| field.name.contains("assword"))

@@ -156,39 +156,11 @@ impl Record {
     }
 }
 
-/// Whether a request may change stored data or the cluster. Unlisted methods count as writes.
+/// Whether a request may change stored data or the cluster.
 fn is_write(method: Method, request: &dyn Request) -> bool {
     match method {
         Method::Txn => request.way() == Way::Propose,
-        Method::Range
-        | Method::RangeStream
-        | Method::Watch
-        | Method::LeaseKeepAlive
-        | Method::LeaseTimeToLive
-        | Method::LeaseLeases
-        | Method::MemberList
-        | Method::Status
-        | Method::Hash
-        | Method::HashKv
-        | Method::Snapshot
-        | Method::AuthStatus
-        | Method::Authenticate
-        | Method::UserGet
-        | Method::UserList
-        | Method::RoleGet
-        | Method::RoleList
-        | Method::Leader
-        | Method::Observe
-        | Method::List
-        | Method::Usage
-        | Method::Find
-        | Method::History
-        | Method::Top
-        | Method::Overview
-        | Method::HealthCheck
-        | Method::HealthList
-        | Method::HealthWatch => false,
-        _ => true,
+        _ => !method.info().is_read,
     }
 }
 

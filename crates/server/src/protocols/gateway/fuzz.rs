@@ -2,10 +2,10 @@
 //! longer and how to reproduce a failure.
 
 use fuzz_decoders::{Verdict, fuzz, int, mutate_text};
-use grpc::json::routes;
 use grpc::plain::Path;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use net::RemoteAddress;
+use proto::method::Info;
 
 use super::headers;
 use super::path::{self, Target};
@@ -18,7 +18,7 @@ fn paths_and_headers_are_refused_or_read() {
             && let Some(target) = Path::of(&uri).and_then(|path| path::target(&uri, &path))
         {
             match target {
-                Target::Path(path) => drop(routes::find(&path)),
+                Target::Path(path) => drop(Info::of_route(&path)),
                 Target::Redirect(there) => {
                     // A redirect must not lead to another redirect.
                     let there: Uri = there.parse().expect("a path again");

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use grpc::source::{Reset, Source};
-use proto::json::{Method, Values, read_base64};
+use proto::json::{Values, read_base64};
+use proto::method::Info;
 use tokio::time::timeout;
 
 use super::response::Failure;
@@ -22,7 +23,7 @@ pub(crate) async fn value(
     input: &mut Source,
     pipeline: &Pipeline,
     origin: &CallOrigin,
-    method: &Method,
+    method: &Info,
 ) -> Result<Option<Bytes>, Failure> {
     let reading = first(input, pipeline, origin, method);
     timeout(BODY_TIME_MAX, reading).await.unwrap_or(Err(Failure::REQUEST_TIMEOUT))
@@ -32,7 +33,7 @@ async fn first(
     input: &mut Source,
     pipeline: &Pipeline,
     origin: &CallOrigin,
-    method: &Method,
+    method: &Info,
 ) -> Result<Option<Bytes>, Failure> {
     let (mut start, mut length) = (None, 0);
     let bytes_max = bytes_max(pipeline);

@@ -7,7 +7,8 @@
 use bytes::Bytes;
 use grpc::{Item, Status};
 use node::requests::Code;
-use proto::json::{Form, Method, Writer};
+use proto::json::{Form, Writer};
+use proto::method::Info;
 use tokio::sync::{mpsc, oneshot};
 
 use super::response::{Failure, Messages, Part};
@@ -28,7 +29,7 @@ enum Pass {
 /// Sends a stream of responses to a client.
 pub(super) struct Lines {
     pool: Pool,
-    method: &'static Method,
+    method: &'static Info,
     is_chunked: bool,
     /// Takes the first result, which determines the HTTP status. Unused if the call has no message.
     head: Option<oneshot::Sender<Result<(), Failure>>>,
@@ -40,7 +41,7 @@ pub(super) struct Lines {
 impl Lines {
     pub(super) fn new(
         pool: Pool,
-        method: &'static Method,
+        method: &'static Info,
         is_chunked: bool,
         head: oneshot::Sender<Result<(), Failure>>,
         pieces: mpsc::Sender<Item>,
@@ -50,7 +51,7 @@ impl Lines {
 
     /// Sends all messages, and returns the status of the call.
     pub(super) async fn send_all(&mut self, mut messages: Messages) -> Result<(), Failure> {
-        let method = grpc::method::Method::find(self.method.path).ok_or(Failure::NOT_FOUND)?;
+        let method = self.method.method;
         loop {
             let first = messages.next().await;
             if let Part::End(ended) = first {

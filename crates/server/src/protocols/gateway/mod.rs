@@ -34,10 +34,10 @@ mod websocket;
 
 use std::time::Duration;
 
-use grpc::json::routes;
 use grpc::plain::response::redirect;
 use grpc::{Body, Source};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
+use proto::method::{Info, Kind};
 
 use crate::access::auth::CallOrigin;
 use crate::requests::pipeline::Pipeline;
@@ -114,7 +114,7 @@ async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Source) -> R
         method = other;
     }
     let (host, address) = (head.host.as_deref(), *head.origin.address());
-    let checked = match routes::find(&head.path) {
+    let checked = match Info::of_route(&head.path) {
         None => Err(Failure::NOT_FOUND),
         Some(_) if method != Method::POST => Err(Failure::WRONG_METHOD),
         Some(route) => headers::read(&head.headers, host, address).map(|call| (route, call)),
@@ -130,9 +130,9 @@ async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Source) -> R
             return response::failure(&failure);
         }
     };
-    match route.is_client_stream || route.is_server_stream {
-        false => unary::serve(pipeline, route, call, head.origin, input).await,
-        true => stream::serve(pipeline, route, call, head.origin, input).await,
+    match route.kind {
+        Kind::Unary => unary::serve(pipeline, route, call, head.origin, input).await,
+        _ => stream::serve(pipeline, route, call, head.origin, input).await,
     }
 }
 

@@ -9,7 +9,8 @@ use grpc::source::Reset;
 use grpc::wire::framed;
 use grpc::{Body, Source};
 use http::{Response, header};
-use proto::json::{self, Method, Values};
+use proto::json::{self, Values};
+use proto::method::{Info, Kind};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -27,13 +28,13 @@ const MESSAGES_AHEAD: usize = 4;
 /// Serves a streaming call.
 pub(super) async fn serve(
     pipeline: &Pipeline,
-    method: &'static Method,
+    method: &'static Info,
     call: Call,
     origin: CallOrigin,
     input: Source,
 ) -> Response<Body> {
     let Call { metadata, deadline, takes_trailers } = call;
-    let (request, feeding) = if method.is_client_stream {
+    let (request, feeding) = if method.kind == Kind::BidiStream {
         let (sender, messages) = mpsc::channel(MESSAGES_AHEAD);
         let request = grpc_request(method, metadata, Source::Stream(messages));
         (request, Some(feed(input, method, pipeline.clone(), origin.clone(), sender)))
@@ -68,9 +69,7 @@ pub(super) async fn serve(
     let mut response = match first_head.await {
         Ok(Ok(())) => {
             let mut response = response::success(body);
-            if let Some(method) = grpc::method::Method::find(method.path) {
-                crate::protocols::services::mark_if_open_ended(&mut response, method);
-            }
+            crate::protocols::services::mark_if_open_ended(&mut response, method.method);
             response
         }
         Ok(Err(failure)) => {
@@ -103,7 +102,7 @@ async fn send(
 /// ends the request stream without an error.
 async fn feed(
     mut input: Source,
-    method: &'static Method,
+    method: &'static Info,
     pipeline: Pipeline,
     origin: CallOrigin,
     sender: mpsc::Sender<Bytes>,

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use grpc::{Body, Head, Item, Source, wire};
 use http::{HeaderMap, Response, header};
-use proto::json::{self, Form, Method, Writer};
+use proto::json::{self, Form, Writer};
+use proto::method::Info;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -21,7 +22,7 @@ const UNCHUNKED_BYTES_MAX: usize = 2048;
 /// Serves a call that has one request and one response.
 pub(super) async fn serve(
     pipeline: &Pipeline,
-    method: &'static Method,
+    method: &'static Info,
     call: Call,
     origin: CallOrigin,
     input: Source,
@@ -54,7 +55,7 @@ pub(super) async fn serve(
 pub(super) async fn request(
     pipeline: &Pipeline,
     origin: &CallOrigin,
-    method: &'static Method,
+    method: &'static Info,
     metadata: HeaderMap,
     mut input: Source,
 ) -> Result<grpc::Request, Failure> {
@@ -68,7 +69,7 @@ pub(super) async fn request(
 
 /// Builds the request that a gRPC client would send.
 pub(super) fn grpc_request(
-    method: &'static Method,
+    method: &'static Info,
     metadata: HeaderMap,
     body: Source,
 ) -> grpc::Request {

@@ -6,7 +6,8 @@
 //!
 //! *Absent.* Websockets, because their messages would bypass the check of a read-only console.
 
-use grpc::json::{Failure, failure, routes};
+use grpc::json::{Failure, failure};
+use grpc::method::Info;
 use grpc::plain::header_items;
 use grpc::{Body, Source};
 use http::{HeaderMap, Request, Response, StatusCode, header, request};
@@ -86,7 +87,7 @@ async fn check_read_only(
     path: &str,
     body: &mut Source,
 ) -> Result<(), Failure> {
-    let method = routes::find(path).ok_or(Failure::NOT_FOUND)?;
+    let method = Info::of_route(path).ok_or(Failure::NOT_FOUND)?;
     let mut request = Vec::new();
     if read_only::depends_on_request(method) {
         let value = gateway::read_value(body, pipeline, origin, method)

@@ -271,8 +271,7 @@ async fn streaming(
     sampled: Option<Box<SampledCall>>,
 ) -> Response<Body> {
     let method = call.method();
-    let is_for_learners = matches!(method, Method::Snapshot | Method::Top | Method::HealthWatch);
-    if let Err(status) = call.check(is_for_learners, &|| Way::Here) {
+    if let Err(status) = call.check(method.info().is_learner, &|| Way::Here) {
         call.operation.begin_without_request();
         call.operation.end(&Outcome::failed(&status));
         call.finish(status.number());
@@ -298,7 +297,7 @@ async fn streaming(
     let timeout = call.time_left();
     let in_use = call.pipeline().authenticator().hold(call.operation.caller());
     let (mut stream, items) = Stream::new(call, encoding);
-    if matches!(method, Method::RangeStream | Method::Snapshot) {
+    if !method.info().is_endless {
         stream.output.continue_during_shutdown();
     }
     net::contain::spawn(async move {
@@ -342,8 +341,7 @@ async fn streaming(
 /// Marks the response of a stream that is served until the last phase of a stop. Without the mark,
 /// the stop would wait for the stream to finish first.
 pub(crate) fn mark_if_open_ended(response: &mut Response<Body>, method: Method) {
-    use Method::{HealthWatch, LeaseKeepAlive, Observe, Top, Watch};
-    if matches!(method, Watch | LeaseKeepAlive | Observe | Top | HealthWatch) {
+    if method.info().is_endless {
         response.extensions_mut().insert(OpenEnded);
     }
 }

@@ -11,7 +11,7 @@ use proto::Shaped;
 use super::body::Body;
 use super::namespace::{Namespace, NamespacedRequest, NamespacedResponse};
 use super::responses::{Responses, decode};
-use super::{Proxy, sender, upstream};
+use super::{Proxy, sender};
 
 /// The maximum size of a client's message. etcd's proxy uses the same gRPC default.
 const RECEIVED_BYTES_MAX: usize = 4 << 20;
@@ -52,7 +52,7 @@ pub(super) async fn passthrough(proxy: &Proxy, call: Call) -> Result<Response<Bo
     // Buffer the request, so that it can be resent if a learner rejects it.
     let (headers, message) = call.only_message().await?;
     let responses = proxy.upstream.ask_framed(method, &headers, wire::framed(&message)).await?;
-    if upstream::is_long_lived(method) {
+    if method.info().is_endless {
         // Relay whole messages, so that a failover never cuts a message in half.
         return Ok(relay(responses, Ok));
     }

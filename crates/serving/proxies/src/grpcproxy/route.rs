@@ -1,7 +1,7 @@
 //! Decides how the proxy handles each gRPC method, including whether its keys get the namespace.
 //!
-//! *Invariants.* Every method is listed by name, so adding a method fails to compile until it has a
-//! route. Unknown methods are rejected before routing.
+//! *Invariants.* A method that is neither listed here nor marked `keyless` is refused if there is a
+//! namespace. Unknown methods are rejected before routing.
 
 use grpc::method::Method;
 use proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
@@ -28,7 +28,6 @@ pub(super) enum Rare {
     WithoutNamespace,
 }
 
-#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) const fn route(method: Method) -> Route {
     use Method as M;
     use Rare::Namespaced;
@@ -55,45 +54,9 @@ pub(super) const fn route(method: Method) -> Route {
         M::Leader => Namespaced(T::of::<election::LeaderRequest, election::LeaderResponse>()),
         M::Resign => Namespaced(T::of::<election::ResignRequest, election::ResignResponse>()),
         M::RoleGet => Namespaced(T::of::<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>()),
-        // Clients fall back to etcd's methods. The log lines in an overview can name any key.
-        M::List | M::Usage | M::Find | M::History | M::Top | M::Overview => Rare::WithoutNamespace,
-        // A snapshot has all keys, and the leader sends one to a member's peer URL. The hashes of
-        // two revisions confirm a guess at the value that was written between them.
-        M::Snapshot | M::MemberAdd | M::MemberUpdate | M::Hash | M::HashKv => {
-            Rare::WithoutNamespace
-        }
-        // These methods carry no keys.
-        M::LeaseGrant
-        | M::LeaseRevoke
-        | M::LeaseLeases
-        | M::HealthCheck
-        | M::HealthList
-        | M::HealthWatch => Rare::Unchanged,
-        // These methods administer the whole cluster, as in etcd, but return no keys. Permissions
-        // name keys as the members store them.
-        M::Compact
-        | M::MemberRemove
-        | M::MemberPromote
-        | M::Alarm
-        | M::Status
-        | M::Defragment
-        | M::MoveLeader
-        | M::Downgrade
-        | M::AuthEnable
-        | M::AuthDisable
-        | M::AuthStatus
-        | M::Authenticate
-        | M::UserAdd
-        | M::UserGet
-        | M::UserList
-        | M::UserDelete
-        | M::UserChangePassword
-        | M::UserGrantRole
-        | M::UserRevokeRole
-        | M::RoleAdd
-        | M::RoleList
-        | M::RoleDelete
-        | M::RoleGrantPermission
-        | M::RoleRevokePermission => Rare::Unchanged,
+        // A keyless method may administer the whole cluster, as in etcd. Permissions name keys as
+        // the members store them.
+        _ if method.info().is_keyless => Rare::Unchanged,
+        _ => Rare::WithoutNamespace,
     })
 }

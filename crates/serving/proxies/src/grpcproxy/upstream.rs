@@ -294,7 +294,8 @@ impl Upstream {
             _ => None,
         };
         let sent = pin!(connection.send(request(method, headers, body)));
-        let mut moved = is_long_lived(method).then(|| self.moved(current));
+        // On a partitioned member, an endless stream would stay open and deliver nothing.
+        let mut moved = method.info().is_endless.then(|| self.moved(current));
         let response = match &mut moved {
             // These calls wait for other clients, so their duration says nothing about the member.
             None if matches!(method, Method::Lock | Method::Campaign) => sent.await,
@@ -433,13 +434,6 @@ fn members_at(dialer: &Dialer, endpoints: &[String]) -> Result<Vec<Arc<Member>>,
 
 fn position(members: &[Arc<Member>], member: &Arc<Member>) -> Option<usize> {
     members.iter().position(|listed| Arc::ptr_eq(listed, member))
-}
-
-/// Whether a method's stream lasts until the client ends it. On a partitioned member, such a stream
-/// would stay open without ever delivering anything.
-pub(super) const fn is_long_lived(method: Method) -> bool {
-    use Method as M;
-    matches!(method, M::Watch | M::LeaseKeepAlive | M::Observe | M::HealthWatch)
 }
 
 const fn priority(method: Method) -> Priority {

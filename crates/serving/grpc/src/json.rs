@@ -1,4 +1,6 @@
-//! Writes the failure of a call as JSON, and chooses its HTTP status.
+//! Writes the failure of a JSON call and chooses its HTTP status, for the gateway and the console.
+//!
+//! *Contract.* grpc-gateway v2.29 with etcd v3.7's options.
 
 use std::borrow::Cow;
 
