@@ -106,6 +106,15 @@ func TestBootstrapInterrupted(t *testing.T) {
 	}
 	c.Start(c.Members...)
 	clusters.Check(t, c)
+	// The registration of a member that has lost its data does not let it return under its old ID.
+	lost := c.Members[2]
+	lost.Kill()
+	if err := os.RemoveAll(lost.Dir); err != nil {
+		t.Fatal(err)
+	}
+	if said := fixture.StartError(t, lost); !strings.Contains(said, "has already been bootstrapped") {
+		t.Error(said)
+	}
 }
 
 // TestBootstrapErrors compares the errors of members that cannot find each other.

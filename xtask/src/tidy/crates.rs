@@ -6,7 +6,7 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 45] = [
+const ARROWS: [(&str, &[&str]); 44] = [
     ("base", &[]),
     ("platform", &["base"]),
     ("fuzz-decoders", &["base"]),
@@ -27,6 +27,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
     ("jwt", &["net"]),
     ("peer", &["base", "proto", "net"]),
     ("rpc", &["base", "proto", "net"]),
+    ("v2-client", &["base", "store", "net"]),
     ("explore", &["base", "proto", "keyspace", "rpc"]),
     ("quorate-recipes", &["base", "proto", "rpc"]),
     ("member", &["base", "proto", "raft", "storage", "store", "node", "worker", "net", "peer"]),
@@ -44,8 +45,20 @@ const ARROWS: [(&str, &[&str]); 45] = [
     (
         "discovery",
         &[
-            "base", "platform", "proto", "store", "node", "worker", "net", "logging", "peer",
-            "rpc", "member", "config", "process",
+            "base",
+            "platform",
+            "proto",
+            "store",
+            "node",
+            "worker",
+            "net",
+            "logging",
+            "peer",
+            "rpc",
+            "v2-client",
+            "member",
+            "config",
+            "process",
         ],
     ),
     (
@@ -134,7 +147,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
             "utl",
         ],
     ),
-    ("ctl2", &["base", "platform", "proto", "storage", "store", "net", "cli", "utl"]),
+    ("ctl2", &["base", "platform", "proto", "storage", "store", "net", "v2-client", "cli", "utl"]),
     (
         "preflight",
         &[

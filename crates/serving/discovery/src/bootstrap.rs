@@ -123,6 +123,8 @@ async fn refuse_unconfirmed_start(
     match own.map(|it| !it.client_urls.is_empty()).max() {
         Some(false) => Ok(()),
         Some(true) => Err(already_bootstrapped(id)),
+        // With a token, etcd lets all members be interrupted and started again together.
+        None if config.discovery_url.is_empty() => Ok(()),
         None => Err(format!(
             "failed to join discovery cluster (discovery: found duplicate id): this member has \
              already registered at {}, and no other member is reachable to confirm that it never \

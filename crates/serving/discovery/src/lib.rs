@@ -4,8 +4,7 @@
 //!  prepare: --discovery-srv       ─► srv ─► SRV records ─► initial cluster
 //!           --discovery-endpoints ─► this member alone, until `join`
 //!           --discovery           ─► the same
-//!  join:                             registry ─► service (gRPC) ─► initial cluster
-//!                                    url      ─► keys (HTTP)    ─► the same
+//!  join:                             registry ─► token (v3) or url (v2) ─► initial cluster
 //! ```
 //!
 //! *Invariants.* 1. A member that has a WAL skips discovery, because the WAL holds its identity. 2.
@@ -19,7 +18,6 @@
 
 pub mod auto_join;
 pub mod bootstrap;
-mod keys;
 pub mod old_peers;
 pub mod origin;
 pub mod peers;
@@ -28,6 +26,7 @@ pub mod replica;
 mod service;
 mod srv;
 pub mod survey;
+mod token;
 mod url;
 
 use std::path::Path;
@@ -35,6 +34,8 @@ use std::path::Path;
 use config::{Config, InitialCluster};
 use net::Url;
 use net::dns::{Resolver, Settings};
+
+pub use url::members;
 
 /// The reason why this member could not found or join a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,27 +64,22 @@ pub struct Joined {
 /// Registers this member (`own`) with the discovery service, and waits for the full cluster.
 /// Without a discovery service, returns `own` unchanged.
 pub async fn join(config: &Config, own: InitialCluster) -> Result<Joined, NotJoined> {
-    if config.discovery_url.is_empty() {
-        return Ok(Joined { cluster: registry::join(config, own).await?, is_late: false });
+    let joined = if !config.discovery_url.is_empty() {
+        url::join(config, &own.to_string()).await?
+    } else if !config.discovery.endpoints.is_empty() {
+        token::join(config, &own.to_string()).await?
+    } else {
+        return Ok(Joined { cluster: own, is_late: false });
+    };
+    match joined.cluster.check_joining(config) {
+        Ok(_) => Ok(joined),
+        Err(_) => Err(format!("discovery cluster {} has duplicate url", joined.cluster).into()),
     }
-    let Joined { cluster, is_late } = url::join(config, &own).await.map_err(|error| {
-        let advice = error.advice(&config.discovery_url);
-        let reason = format!("{}: {advice}", url::wrapped(&error));
-        match error {
-            url::UrlError::Full => NotJoined::Full(reason),
-            _ => NotJoined::Failed(reason),
-        }
-    })?;
-    if cluster.check_joining(config).is_err() {
-        return Err(NotJoined::Failed(format!("discovery cluster {cluster} has duplicate url")));
-    }
-    Ok(Joined { cluster, is_late })
 }
 
-/// Waits for the full cluster at the discovery URL without registering, as a proxy does.
-pub async fn members(config: &Config) -> Result<InitialCluster, String> {
-    let found = url::members(config).await;
-    found.map_err(|error| format!("{error}: {}", error.advice(&config.discovery_url)))
+/// Formats an error with the prefix that etcd adds.
+fn wrapped(error: &registry::Error) -> String {
+    format!("failed to join discovery cluster ({error})")
 }
 
 /// Sets the initial cluster from DNS SRV records. With a discovery service, sets it to this member

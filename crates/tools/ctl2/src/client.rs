@@ -16,15 +16,15 @@ use std::time::Duration;
 use base::go;
 use cli::failure::{Failure, Outcome};
 use cli::{discover, password};
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use net::http1::FullResponse as Response;
 use net::tls::{Algorithms, Report, TlsError};
 use net::{Dialer, Proxies};
 use tokio::time::Instant;
+use v2_client::{Endpoint, Request, Sender};
 
 use super::command::Call;
 use super::error::{BAD_CONNECTION, Error, SERVER_ERROR, plain};
-use super::http::{Endpoint, Request, Sender};
 use super::members::{self, Member};
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
@@ -36,8 +36,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum number of redirects that a request follows.
-const REDIRECTS_MAX: usize = 10;
+/// The maximum size of a response, which exceeds any v2 store that etcd can hold in memory.
+const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
 /// Sends requests to the members.
 pub(super) struct Client {
@@ -56,7 +56,7 @@ impl Client {
     /// endpoints with the client URLs that the members advertise.
     pub(super) async fn connect(call: &Call) -> Outcome<Self> {
         let mut client = Self::new(call)?;
-        let prints_curl = client.sender.prints_curl;
+        let prints_curl = client.sender.print_curl.is_some();
         if !call.global.bool("no-sync") {
             let names = client.names(",");
             if prints_curl {
@@ -115,7 +115,8 @@ impl Client {
             connect_timeout: connect_timeout.min(CONNECT_TIMEOUT),
             header_timeout: Some(header_timeout).filter(|header_timeout| !header_timeout.is_zero()),
             credentials: credentials(&call.setting("username", "ETCDCTL_USERNAME"))?,
-            prints_curl: call.global.bool("debug"),
+            response_bytes_max: RESPONSE_BYTES_MAX,
+            print_curl: call.global.bool("debug").then_some(super::report),
         };
         Ok(Self {
             endpoints,
@@ -133,7 +134,7 @@ impl Client {
 
     /// Prints the endpoints if `--debug` is set.
     pub(super) fn show_endpoints(&self) {
-        if self.sender.prints_curl {
+        if self.sender.print_curl.is_some() {
             super::report(format!("Cluster-Endpoints: {}", self.names(", ")));
         }
     }
@@ -183,7 +184,7 @@ impl Client {
         let count = self.endpoints.len();
         for at in (0..count).map(|step| (self.pinned + step) % count) {
             let endpoint = &self.endpoints[at];
-            let sent = self.follow(endpoint, request);
+            let sent = self.sender.follow(endpoint, request);
             let response = match deadline {
                 None => sent.await,
                 // `timeout_at` polls the request before the timer, so check for an expired deadline
@@ -193,13 +194,12 @@ impl Client {
                     tokio::time::timeout_at(deadline, sent).await.map_err(|_| Error::Deadline)?
                 }
             };
-            let error = match response.and_then(|response| reject_server_error(endpoint, response))
-            {
+            let error = match response {
                 Ok(response) => {
                     self.pinned = at;
                     return Ok(response);
                 }
-                Err(error) => error,
+                Err(error) => Error::from(error),
             };
             if is_once {
                 self.pinned = (at + 1) % count;
@@ -216,7 +216,7 @@ impl Client {
         let sender = Sender {
             header_timeout: None,
             credentials: None,
-            prints_curl: false,
+            print_curl: None,
             ..self.sender.clone()
         };
         let failed = |reason: String| {
@@ -225,40 +225,6 @@ impl Client {
         };
         let endpoint = Endpoint::read(url).map_err(failed)?;
         sender.send(&endpoint, &get(path)).await.map_err(|error| failed(error.to_string()))
-    }
-
-    /// Sends a request, and follows redirects.
-    async fn follow(&self, endpoint: &Endpoint, request: &Request) -> Result<Response, Error> {
-        let mut response = self.sender.send(endpoint, request).await?;
-        for _ in 0..REDIRECTS_MAX {
-            if response.status / 100 != 3 {
-                return Ok(response);
-            }
-            let location = response.header("location");
-            let location =
-                location.ok_or_else(|| Error::Other("location header not set".to_owned()))?;
-            let next = Endpoint::read(location)
-                .map_err(|_| Error::Other(format!("location header not valid URL: {location}")))?;
-            // The redirect's location already contains the path and the query.
-            let again = Request { path: Vec::new(), query: Vec::new(), ..request.clone() };
-            response = self.sender.send(&next, &again).await?;
-        }
-        Err(Error::Other("client: too many redirects".to_owned()))
-    }
-}
-
-/// Converts a 5xx response to an error, so that the next endpoint is tried.
-fn reject_server_error(endpoint: &Endpoint, response: Response) -> Result<Response, Error> {
-    let member = &endpoint.text;
-    match response.status {
-        500 | 503 => Err(Error::Other(format!("client: etcd member {member} has no leader"))),
-        status @ 501..=599 => {
-            let status = StatusCode::from_u16(status).ok();
-            let reason = status.and_then(|status| status.canonical_reason()).unwrap_or_default();
-            let text = format!("client: etcd member {member} returns server error [{reason}]");
-            Err(Error::Other(text))
-        }
-        _ => Ok(response),
     }
 }
 

@@ -6,7 +6,6 @@
 use std::fmt;
 
 use cli::failure::Failure;
-use serde::Deserialize;
 
 /// The exit code for invalid arguments.
 pub(super) const BAD_ARGS: u8 = 1;
@@ -34,21 +33,17 @@ pub(super) enum Error {
     Cluster(Vec<Error>),
     /// No member advertises a client URL.
     NoEndpoints,
-    /// A member rejected a request for a key.
-    Refused(Refusal),
     /// Any other error, with its message.
     Other(String),
 }
 
-/// The body of an error response from the keys API.
-#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
-pub(super) struct Refusal {
-    #[serde(rename = "errorCode")]
-    code: i64,
-    message: String,
-    cause: String,
-    index: u64,
+impl From<v2_client::Error> for Error {
+    fn from(error: v2_client::Error) -> Self {
+        match error {
+            v2_client::Error::Connection(text) => Self::Connection(text),
+            v2_client::Error::Other(text) => Self::Other(text),
+        }
+    }
 }
 
 impl fmt::Display for Error {
@@ -62,21 +57,11 @@ impl fmt::Display for Error {
                 numbered.try_for_each(|(at, error)| writeln!(f, "; error #{at}: {error}"))
             }
             Self::NoEndpoints => f.write_str("client: no endpoints available"),
-            Self::Refused(Refusal { code, message, cause, index }) => {
-                write!(f, "{code}: {message} ({cause}) [{index}]")
-            }
         }
     }
 }
 
 impl Error {
-    /// The error for a response body that is not valid JSON of the v2 API.
-    pub(super) fn not_etcd(body: &[u8]) -> Self {
-        let text = "client: response is invalid json. The endpoint is probably not valid etcd \
-                    cluster endpoint";
-        Self::Other(format!("{text}{}", advice(body)))
-    }
-
     /// The error for an unexpected HTTP status.
     pub(super) fn status(status: u16, body: &[u8]) -> Self {
         Self::Other(format!("unexpected status code {status}{}", advice(body)))
@@ -87,7 +72,7 @@ impl Error {
         match self {
             Self::Connection(_) | Self::Deadline => true,
             Self::Cluster(all) => all.iter().all(Self::is_connection),
-            Self::NoEndpoints | Self::Refused(_) | Self::Other(_) => false,
+            Self::NoEndpoints | Self::Other(_) => false,
         }
     }
 
@@ -152,8 +137,8 @@ mod tests {
 
     #[test]
     fn a_server_without_the_api_is_recognised() {
-        let reason = Error::not_etcd(b"404 page not found\n").to_string();
+        let reason = Error::status(404, b"404 page not found\n").to_string();
         assert!(reason.ends_with("start it with --enable-v2, or set ETCDCTL_API=3"), "{reason}");
-        assert!(Error::not_etcd(b"<html>").to_string().ends_with("valid etcd cluster endpoint"));
+        assert!(Error::status(404, b"<html>").to_string().ends_with("status code 404"));
     }
 }

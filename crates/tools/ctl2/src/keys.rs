@@ -6,18 +6,12 @@ use cli::command::Arg;
 use cli::failure::Outcome;
 use hyper::Method;
 use net::http1::FullResponse;
+use v2_client::{FORM, Request, keys};
 
 use super::client::Client;
 use super::command::Values;
-use super::error::Error;
-use super::http::{self, Request};
+use super::error::{Error, advice};
 use super::node::Response;
-
-const FORM: &str = "application/x-www-form-urlencoded";
-
-/// The error for a directory tree that exceeds the JSON parser's recursion limit.
-const TOO_DEEP: &str = "client: directories are nested more than 60 levels deep; list a \
-                        subdirectory, or omit --recursive";
 
 /// The URL path of a key.
 fn path(key: &[u8]) -> Arg {
@@ -58,7 +52,7 @@ impl Client {
         let (mut form, ttl) = (Vec::new(), flags.int("ttl"));
         form.extend((ttl > 0).then(|| ("ttl", ttl.to_string().into_bytes())));
         form.extend(value.map(|value| ("value", value)));
-        let body = Some(http::form(&form).into_bytes());
+        let body = Some(v2_client::form(&form).into_bytes());
         let put = Request { method: Method::PUT, path: path(key), query, kind: Some(FORM), body };
         read(if flags.bool("in-order") {
             // The member generates a name in this directory that sorts after all earlier ones.
@@ -130,21 +124,7 @@ impl Client {
 
 /// Decodes a response.
 fn read(response: FullResponse) -> Result<Response, Error> {
-    let index = response.header("x-etcd-index").and_then(|it| it.parse().ok()).unwrap_or(0);
-    let FullResponse { status, body, .. } = response;
-    if !matches!(status, 200 | 201) {
-        return Err(match serde_json::from_slice(&body) {
-            Ok(refusal) => Error::Refused(refusal),
-            Err(_) => Error::not_etcd(&body),
-        });
-    }
-    if body.is_empty() {
-        return Err(Error::Other("client: response body is empty".to_owned()));
-    }
-    let read = serde_json::from_slice::<Response>(&body);
-    let response = read.map_err(|error| match error.to_string() {
-        text if text.starts_with("recursion limit") => Error::Other(TOO_DEEP.to_owned()),
-        _ => Error::not_etcd(&body),
-    })?;
-    Ok(Response { index, ..response })
+    let failed = |error| Error::Other(format!("{error}{}", advice(&response.body)));
+    let (decoded, index) = keys::read(&response).map_err(failed)?;
+    Ok(Response { index, ..decoded })
 }

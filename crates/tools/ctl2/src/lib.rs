@@ -24,7 +24,6 @@ mod error;
 mod exec_watch;
 mod health;
 mod help;
-mod http;
 mod keys;
 mod member;
 mod members;

@@ -7,10 +7,10 @@ use hyper::Method;
 use net::Url;
 use net::http1::FullResponse as Response;
 use serde::Deserialize;
+use v2_client::Request;
 
 use super::client::{Client, get};
 use super::error::{Error, advice};
-use super::http::Request;
 
 const PATH: &str = "/v2/members";
 

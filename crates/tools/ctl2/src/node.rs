@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use cli::failure::Outcome;
 use cli::output::print;
 use serde::{Deserialize, Serialize};
+use v2_client::keys::Node;
 
 /// The values of `--output`.
 pub(super) const FORMATS: [&str; 3] = ["simple", "extended", "json"];
@@ -22,27 +23,6 @@ pub(super) struct Response {
     /// The store's index when the request arrived.
     #[serde(skip)]
     pub(super) index: u64,
-}
-
-/// A key or a directory.
-#[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Node {
-    pub(super) key: String,
-    #[serde(skip_serializing_if = "is_default")]
-    pub(super) dir: bool,
-    pub(super) value: String,
-    pub(super) nodes: Option<Vec<Node>>,
-    created_index: u64,
-    pub(super) modified_index: u64,
-    #[serde(skip_serializing_if = "is_default")]
-    expiration: Option<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    ttl: i64,
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 impl Response {

@@ -2,11 +2,11 @@
 
 use cli::failure::Outcome;
 use cli::output::print;
+use v2_client::keys::Node;
 
 use super::client::Client;
 use super::command::{Call, Command, Flag};
 use super::error::plain;
-use super::node::Node;
 
 const SORT: Flag = Flag::bool(&["sort"], "Sort the keys by name");
 const QUORUM: Flag =

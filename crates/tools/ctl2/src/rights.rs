@@ -7,11 +7,11 @@ use cli::output::print;
 use hyper::Method;
 use net::http1::FullResponse as Response;
 use serde::{Deserialize, Serialize};
+use v2_client::Request;
 
 use super::client::Client;
 use super::command::Call;
 use super::error::Error;
-use super::http::Request;
 use super::members::{expect, json, refusal};
 
 /// Connects for a command that takes exactly one name, and returns that name. `missing` is the

@@ -1,12 +1,15 @@
-//! Sends one HTTP request to one endpoint, and reads the response.
+//! The client of the v2 API: sends one HTTP request to one endpoint, and reads the response.
 //!
 //! *Invariants.* Paths are normalized before they are sent, so that etcd never redirects to the
 //! normalized path.
 //!
-//! *Absent.* Connection reuse, because a command sends only two or three requests.
+//! *Absent.* Retries and the choice of an endpoint. Connection reuse, because `ctl` and discovery
+//! send only a few requests.
 //!
 //! *Contract.* `http.Transport` of Go 1.19 as `client/client.go` of etcd v3.4 uses it, including
 //! its error texts.
+
+pub mod keys;
 
 use std::io;
 use std::net::IpAddr;
@@ -17,8 +20,7 @@ use base::url::{encode_path, encode_query};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use cli::command::Arg;
-use hyper::{Method, header};
+use hyper::{Method, StatusCode, header};
 use net::Dialer;
 use net::dns::LookupError;
 use net::http1::{self, Connection, FullResponse};
@@ -26,16 +28,28 @@ use net::url::{Parts, Scheme, Url};
 use serde::Serialize;
 use store::v2::clean_path;
 
-use super::error::Error;
+/// The maximum number of redirects that a request follows.
+const REDIRECTS_MAX: usize = 10;
 
-/// The maximum size of a response, which exceeds any v2 store that etcd can hold in memory.
-const RESPONSE_BYTES_MAX: u64 = 1 << 30;
+/// The content type of a body that [`form`] has encoded.
+pub const FORM: &str = "application/x-www-form-urlencoded";
+
+/// Why an endpoint gave no usable response. Another endpoint, or a later attempt, may succeed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The endpoint was unreachable, or its connection broke.
+    #[error("{0}")]
+    Connection(String),
+    /// Any other error, with its message.
+    #[error("{0}")]
+    Other(String),
+}
 
 /// The address of a member or a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Endpoint {
+pub struct Endpoint {
     /// The URL as messages show it.
-    pub(super) text: String,
+    pub text: String,
     scheme: String,
     /// The host as the user gave it, with or without a port.
     host: String,
@@ -46,7 +60,7 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     /// Parses a URL. The default scheme is `http`.
-    pub(super) fn read(text: &str) -> Result<Self, String> {
+    pub fn read(text: &str) -> Result<Self, String> {
         let mut parts = Parts::read(text)?;
         if parts.scheme.is_empty() {
             let slashes = if text.starts_with("//") { "" } else { "//" };
@@ -59,7 +73,7 @@ impl Endpoint {
     }
 
     /// The URL to dial.
-    fn dialled(&self) -> Result<Url, Error> {
+    pub fn dialled(&self) -> Result<Url, Error> {
         let known = [Scheme::Http, Scheme::Https, Scheme::Unix, Scheme::Unixs];
         let found = known.into_iter().find(|known| known.text() == self.scheme);
         let Some(scheme) = found else {
@@ -76,6 +90,16 @@ impl Endpoint {
         found
             .filter(|_| !self.host.is_empty())
             .ok_or_else(|| Error::Other("http: no Host in request URL".to_owned()))
+    }
+
+    /// The endpoint that the `Location` header of a redirect names.
+    fn redirected(&self, location: Option<&str>) -> Result<Self, String> {
+        let location = location.ok_or("location header not set")?;
+        let is_path = location.starts_with('/') && !location.starts_with("//");
+        let server =
+            if is_path { format!("{}://{}", self.scheme, self.host) } else { String::new() };
+        Self::read(&(server + location))
+            .map_err(|_| format!("location header not valid URL: {location}"))
     }
 
     /// The path and the query of `request` at this endpoint.
@@ -97,63 +121,91 @@ impl Endpoint {
 
 /// An HTTP request that is not tied to an endpoint.
 #[derive(Clone, Debug)]
-pub(super) struct Request {
-    pub(super) method: Method,
-    pub(super) path: Arg,
+pub struct Request {
+    /// The HTTP method.
+    pub method: Method,
+    /// The path below that of the endpoint, not yet percent-encoded.
+    pub path: Vec<u8>,
     /// The query parameters, sorted by name.
-    pub(super) query: Vec<(&'static str, Arg)>,
-    pub(super) kind: Option<&'static str>,
-    pub(super) body: Option<Arg>,
+    pub query: Vec<(&'static str, Vec<u8>)>,
+    /// The content type.
+    pub kind: Option<&'static str>,
+    /// The body.
+    pub body: Option<Vec<u8>>,
 }
 
 impl Request {
-    pub(super) fn new(method: Method, path: impl Into<Arg>) -> Self {
+    /// A request without parameters or a body.
+    pub fn new(method: Method, path: impl Into<Vec<u8>>) -> Self {
         Self { method, path: path.into(), query: Vec::new(), kind: None, body: None }
     }
 
     /// Sets a JSON body.
-    pub(super) fn json(self, body: &impl Serialize) -> Self {
+    pub fn json(self, body: &impl Serialize) -> Self {
         let body = serde_json::to_vec(body).expect("a request has only strings as keys");
         Self { kind: Some("application/json"), body: Some(body), ..self }
     }
 
-    fn is_wait(&self) -> bool {
+    /// Whether the request waits for a change.
+    pub fn is_wait(&self) -> bool {
         self.query.iter().any(|(name, _)| *name == "wait")
     }
 }
 
 /// The dialer, timeouts and credentials for sending requests.
 #[derive(Clone)]
-pub(super) struct Sender {
-    pub(super) dialer: Dialer,
+pub struct Sender {
+    /// Opens the connections.
+    pub dialer: Dialer,
     /// The timeout for establishing a connection.
-    pub(super) connect_timeout: Duration,
+    pub connect_timeout: Duration,
     /// The timeout for the response headers; `None` means no timeout.
-    pub(super) header_timeout: Option<Duration>,
+    pub header_timeout: Option<Duration>,
     /// `name:password` for basic authentication.
-    pub(super) credentials: Option<String>,
-    /// Whether each request is printed as a curl command.
-    pub(super) prints_curl: bool,
+    pub credentials: Option<String>,
+    /// The size limit of a response's body.
+    pub response_bytes_max: u64,
+    /// Receives each request as a curl command.
+    pub print_curl: Option<fn(String)>,
 }
 
 impl Sender {
-    /// Sends a request to one endpoint. The caller enforces the overall deadline.
-    pub(super) async fn send(
+    /// Sends a request, and follows redirects. A status of 500 or above is an error.
+    pub async fn follow(
         &self,
         endpoint: &Endpoint,
         request: &Request,
     ) -> Result<FullResponse, Error> {
-        if self.prints_curl {
+        let (mut next, mut request) = (endpoint.clone(), request.clone());
+        // A request that waits for a change has no header timeout.
+        let header_timeout = self.header_timeout.filter(|_| !request.is_wait());
+        let sender = Self { header_timeout, ..self.clone() };
+        for _ in 0..=REDIRECTS_MAX {
+            let response = sender.send(&next, &request).await?;
+            if response.status / 100 != 3 {
+                return reject_server_error(endpoint, response);
+            }
+            next = next.redirected(response.header("location")).map_err(Error::Other)?;
+            // The location already contains the path and the query.
+            (request.path, request.query) = (Vec::new(), Vec::new());
+        }
+        Err(Error::Other("client: too many redirects".to_owned()))
+    }
+
+    /// Sends a request, and returns any response. The caller enforces the overall deadline.
+    pub async fn send(
+        &self,
+        endpoint: &Endpoint,
+        request: &Request,
+    ) -> Result<FullResponse, Error> {
+        if let Some(print) = self.print_curl {
             let body = request.body.as_ref();
             let body = body.map_or(String::new(), |body| format!(" -d {}", go::quote(body)));
-            super::report(format!(
-                "cURL Command: curl -X {} {}{body}",
-                request.method,
-                endpoint.url(request)
-            ));
+            let (method, url) = (&request.method, endpoint.url(request));
+            print(format!("cURL Command: curl -X {method} {url}{body}"));
         }
         let begin = self.begin(endpoint, request);
-        let (_connection, response) = match self.header_timeout.filter(|_| !request.is_wait()) {
+        let (_connection, response) = match self.header_timeout {
             None => begin.await?,
             Some(header_timeout) => {
                 let started = Instant::now();
@@ -167,10 +219,10 @@ impl Sender {
                 })??
             }
         };
-        let response = FullResponse::read(response, RESPONSE_BYTES_MAX).await;
+        let response = FullResponse::read(response, self.response_bytes_max).await;
         response.map_err(|error| match error {
             http1::Error::Broken(_) => Error::Other("unexpected EOF".to_owned()),
-            _ => Error::Other("the response exceeds the limit of 1 GiB".to_owned()),
+            other => Error::Other(other.to_string()),
         })
     }
 
@@ -204,6 +256,21 @@ impl Sender {
         }
         let body = http1::full(Bytes::from(request.body.clone().unwrap_or_default()));
         builder.body(body).map_err(|error| Error::Other(error.to_string()))
+    }
+}
+
+/// Converts a 5xx response to an error, so that the next endpoint is tried.
+fn reject_server_error(endpoint: &Endpoint, response: FullResponse) -> Result<FullResponse, Error> {
+    let member = &endpoint.text;
+    match response.status {
+        500 | 503 => Err(Error::Other(format!("client: etcd member {member} has no leader"))),
+        status @ 501..=599 => {
+            let status = StatusCode::from_u16(status).ok();
+            let reason = status.and_then(|status| status.canonical_reason()).unwrap_or_default();
+            let text = format!("client: etcd member {member} returns server error [{reason}]");
+            Err(Error::Other(text))
+        }
+        _ => Ok(response),
     }
 }
 
@@ -257,8 +324,8 @@ async fn dial_error(url: &Url, error: &io::Error) -> Error {
 }
 
 /// URL-encodes name and value pairs for a form body or a query string.
-pub(super) fn form(pairs: &[(&'static str, Arg)]) -> String {
-    let pair = |(name, value): &(&str, Arg)| format!("{name}={}", encode_query(value));
+pub fn form(pairs: &[(&'static str, Vec<u8>)]) -> String {
+    let pair = |(name, value): &(&str, Vec<u8>)| format!("{name}={}", encode_query(value));
     pairs.iter().map(pair).collect::<Vec<_>>().join("&")
 }
 
@@ -282,6 +349,15 @@ mod tests {
             "a=x+y&b=%2B%26%2F%0A"
         );
         assert_eq!(clean_path(b"/../.."), b"/");
+    }
+
+    #[test]
+    fn a_redirect_may_name_only_a_path() {
+        let endpoint = Endpoint::read("https://h:1/a").unwrap();
+        let next = |location| endpoint.redirected(location).map(|it| it.text);
+        assert_eq!(next(Some("/b?c")).as_deref(), Ok("https://h:1/b?c"));
+        assert_eq!(next(Some("http://g/b")).as_deref(), Ok("http://g/b"));
+        assert!(next(None).is_err());
     }
 
     #[test]
