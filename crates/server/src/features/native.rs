@@ -282,10 +282,6 @@ async fn maintain(native: Arc<Native>, core: Arc<Core>) {
 fn check_versions(id: MemberId, versions: Option<&Versions>) -> Result<(), NotReady> {
     match versions {
         Some(versions) if versions.quorate >= KNOWS_V2 => Ok(()),
-        Some(versions) if versions.quorate > 0 => {
-            let why = format!("member {id} runs a Quorate release without the v2 API: update it");
-            Err(NotReady::Permanent(why))
-        }
         Some(versions) => Err(NotReady::Permanent(format!(
             "member {id} is an etcd {}, which does not know the v2 API: the API is available \
              only when all members run Quorate",
@@ -370,7 +366,6 @@ mod tests {
         };
         assert_eq!(judged(Some(versions(KNOWS_V2))), Ok(()));
         assert!(names(judged(Some(versions(0))), "member a is an etcd 3."));
-        assert!(names(judged(Some(versions(1))), "update it"));
         assert!(matches!(judged(None), Err(NotReady::Temporary(_))));
     }
 

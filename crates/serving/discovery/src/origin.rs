@@ -10,7 +10,7 @@ use worker::bootstrap::Identity;
 use crate::peers::{self, Address};
 
 /// The record of the member that has sent this response.
-pub(crate) fn reported(cluster: &Cluster) -> Option<Record> {
+fn reported(cluster: &Cluster) -> Option<Record> {
     serde_json::from_str(cluster.origin.as_ref()?).ok()
 }
 

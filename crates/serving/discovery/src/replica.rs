@@ -1,8 +1,8 @@
 //! Checks that a new replica leaves room for one more learner. `--auto-join` adds the successor of
 //! a lost voter as a learner, and would otherwise wait forever.
 //!
-//! *Absent.* The limits of etcd and of Quorate 1.0, which do not report them to peers, and of
-//! voters that do not answer. This member's own limit stands in for those.
+//! *Absent.* The limits of etcd, which does not report them to peers, and of voters that do not
+//! answer. This member's own limit stands in for those.
 
 use std::time::Duration;
 

@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use config::{ClusterState, Config, InitialCluster};
 use net::Url;
-use node::start::{
-    Answer, Failure, History, Membership, Mode, Settings, Status, Survey, Testimony,
-};
+use node::start::{Answer, Failure, Membership, Mode, Settings, Status, Survey};
 use peer::Client;
 use peer::client::{CallError, ClientError, Cluster};
 use tokio::task::JoinSet;
 
-use crate::{bootstrap, origin, peers};
+use crate::{bootstrap, peers};
 
 /// The settings with which a member decides, if `listed` is its `--initial-cluster`.
 pub fn settings(config: &Config, listed: &InitialCluster) -> Settings {
@@ -86,12 +84,11 @@ async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, Str
 
 fn membership(cluster: Cluster) -> Membership {
     let testimony = cluster.testimony.as_ref().and_then(|json| serde_json::from_str(json).ok());
-    let testimony = testimony.unwrap_or_else(|| {
-        // Quorate 1.1 shows only the record of a restore.
-        let origin = origin::reported(&cluster).map(|record| record.origin);
-        Testimony { history: History { origin, ..History::default() }, token: None }
-    });
-    Membership { cluster: cluster.id, members: cluster.members, testimony }
+    Membership {
+        cluster: cluster.id,
+        members: cluster.members,
+        testimony: testimony.unwrap_or_default(),
+    }
 }
 
 /// Fails if this member cannot work with the versions of the other members. The check precedes the

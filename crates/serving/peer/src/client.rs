@@ -44,7 +44,6 @@ use crate::writer::StreamKind;
 pub const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The value of `quorate` in `/version` for a member that understands v2 requests in the log.
-/// Earlier Quorate releases report 1.
 pub const KNOWS_V2: u64 = 2;
 
 /// Like [`KNOWS_V2`], and the member's data directory is marked so that etcd does not open it.
@@ -66,14 +65,14 @@ pub const BACKUP_STATUS_PATH: &str = "/members/backup";
 /// The path at which a member reports its status and counters. etcd answers 404.
 pub const STATE_PATH: &str = "/members/state";
 
-/// Followed by a log index, the path of a member's digests. etcd and Quorate 1.0 answer 404.
+/// Followed by a log index, the path of a member's digests. etcd answers 404.
 pub const DIGESTS_PATH: &str = "/members/digests/";
 
-/// The path of a member's table of simple tokens. etcd and Quorate 1.0 answer 404.
+/// The path of a member's table of simple tokens. etcd answers 404.
 pub const TOKENS_PATH: &str = "/members/tokens";
 
 /// Followed by a member's ID, the path to which that member reports the error with which it exits.
-/// etcd and Quorate before 1.2 answer 404.
+/// etcd answers 404.
 pub const EXIT_PATH: &str = "/members/exit/";
 
 /// The path at which the leader renews a lease for a follower's client.
@@ -161,9 +160,9 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// The JSON record of the restore that the cluster began with, if the member has one.
     pub origin: Option<String>,
-    /// What the member says of its history, as JSON. etcd and Quorate before 1.2 say nothing.
+    /// What the member says of its history, as JSON. etcd says nothing.
     pub testimony: Option<String>,
-    /// The answering member and its applied index. etcd and Quorate before 1.2 do not tell.
+    /// The answering member and its applied index. etcd does not tell.
     pub applied: Option<(MemberId, LogIndex)>,
 }
 

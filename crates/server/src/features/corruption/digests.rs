@@ -56,10 +56,6 @@ pub(super) async fn ask_all(core: &Core) -> Result<Option<Round>, Unsupported> {
     }
     let answers: Result<Vec<(_, Option<Digests>)>, Unsupported> = answers.into_iter().collect();
     let answers = answers.inspect_err(|_| core.store.auth().doubt_role_order())?;
-    // Quorate 1.1 has a digest, but does not tell its order.
-    if answers.iter().flat_map(|(_, it)| it).any(|it| it.role_order.is_none()) {
-        core.store.auth().doubt_role_order();
-    }
     let orders = answers.iter().map(|(_, it)| it.as_ref()?.role_order);
     core.store.auth().compare_role_orders(&Vec::from_iter(orders));
     let mut round = compare_digests(&own, &answers);

@@ -216,7 +216,7 @@ async fn hash_kv(api: Arc<Api>, at: Revision) -> PlainResponse {
         }
     };
     if at > Revision(0) && !hash.is_unambiguous() {
-        // The checks of etcd and of Quorate before 1.2 would take another value for corruption.
+        // The checks of etcd would take another value for corruption.
         return response::error(
             StatusCode::BAD_REQUEST,
             &peer::client::HashError::NoKeys.to_string(),

@@ -70,8 +70,8 @@ pub(super) async fn confirm(
     Ok(count.into_members())
 }
 
-/// Confirms the promotion of `id` that the leader has answered. A leader that runs etcd, or Quorate
-/// before 1.2, has waited for no other member.
+/// Confirms the promotion of `id` that the leader has answered. A leader that runs etcd has
+/// waited for no other member.
 pub(super) async fn confirm_promotion(core: &Core, id: MemberId) -> Result<Vec<Member>, Rejected> {
     core.member.read_index().await?;
     let (own, applied) = (core.member.id(), core.member.status().applied);

@@ -65,10 +65,10 @@ async fn versions() {
         ("3.7.1", "not_decided", "unknown", 0)
     );
     // An older member reports no storage version, and a Quorate member adds the field `quorate`.
-    let body = "{\"etcdserver\":\"3.5.9\",\"etcdcluster\":\"3.5.0\",\"quorate\":1}";
+    let body = "{\"etcdserver\":\"3.5.9\",\"etcdcluster\":\"3.5.0\",\"quorate\":2}";
     let (client, url, _canned) = client_of(response("200 OK", "", body)).await;
     let versions = client.version(&url, WITHIN).await.expect("an answer");
-    assert_eq!((&*versions.storage, versions.quorate), ("", 1));
+    assert_eq!((&*versions.storage, versions.quorate), ("", 2));
     assert_eq!(versions.round_trips(), BTreeMap::new());
     // The round-trip times that a Quorate member reports are parsed unchanged.
     let measured = [(0xfe, 1_500), (2, u64::MAX)];
