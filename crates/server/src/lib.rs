@@ -1,5 +1,13 @@
-//! Serves a member: starts it from a configuration, and translates gRPC and HTTP requests to the
-//! node's typed calls.
+//! Runs a Quorate member inside a program, for example to give a test its own etcd.
+//!
+//! [`Server::start`] takes a [`Config`], which has a field for each flag, and returns a [`Handle`].
+//! [`Config::loopback`] configures one member on free ports, and any etcd client can connect to
+//! [`Handle::client_addresses`]. Dropping the handle stops the member. `docs/tasks/embedding.md`
+//! has complete examples and the limits.
+//!
+//! # Inside the crate
+//!
+//! The `quorate` command runs the same code. It translates gRPC and HTTP to the node's typed calls.
 //!
 //! ```text
 //!  Server::start (library) ─┐

@@ -18,7 +18,7 @@ const LAYERS: [(&str, &str); 11] = [
     ("", "tasks"),
     (
         "start",
-        "advertised startup wait_log liveness promotion witnesses nesting removal force restore \
+        "startup wait_log liveness promotion witnesses nesting removal force restore \
          driver run",
     ),
     ("", "library command"),

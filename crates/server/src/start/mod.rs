@@ -3,7 +3,6 @@
 //!
 //! *Absent.* The decisions, which `node::start` and `node::join` make.
 
-mod advertised;
 mod driver;
 mod force;
 mod liveness;

@@ -179,10 +179,7 @@ impl Prepared {
             PortError::Bind(_) | PortError::ListedTwice(_) => StartError::Listen(error.to_string()),
             _ => StartError::Tls(error.to_string()),
         })?;
-        crate::start::advertised::use_bound_ports(
-            config,
-            clients.iter().map(|(port, _)| port.address()),
-        );
+        startup::use_bound_ports(config, clients.iter().map(|(port, _)| port.address()));
         if !is_initialized && config.restore.from.is_empty() {
             // Reject an unusable directory before other members learn of this one.
             worker::bootstrap::check_new(&Real, &directory, &startup::files(config))

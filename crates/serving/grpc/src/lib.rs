@@ -11,7 +11,7 @@
 //! responses must be sent in bounded pieces without a second copy, and a put should cost little
 //! more than its system calls.
 //!
-//! *Absent.* The member's handlers are in `server::protocols::services`, and the proxy's handlers
+//! *Absent.* The member's handlers are in the server's `services`, and the proxy's handlers
 //! are in `proxies`. The gRPC client is in `rpc`.
 //!
 //! *Contract.* grpc-go v1.82 under etcd v3.7.

@@ -40,10 +40,10 @@ impl Source {
         poll_fn(|context| self.poll_next(context)).await.transpose()
     }
 
-    /// Discards the rest of the body, up to a size and time limit. Reading the body lets HTTP/2
-    /// reject a request whose later frames are malformed.
+    /// Discards the rest of an HTTP/2 body, up to a size and time limit. An earlier response would
+    /// reset the stream, and hide malformed frames. HTTP/1 connections discard a body themselves.
     pub async fn drain(&mut self) {
-        if self.is_end_stream() {
+        if !matches!(self, Self::Http2(_)) {
             return;
         }
         let mut left = DRAIN_BYTES_MAX;

@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::call::{Call, Caller};
+use crate::dial::ConnectionTimeouts;
 use crate::event::{Event, Level};
 use crate::handler::Handler;
 use crate::limits;
 use crate::local::{CLUSTER_ID, Local, ORIGIN, ORIGIN_MISMATCH, PEER_URLS, RAFT_TO, sender, text};
-use crate::timeouts::ConnectionTimeouts;
 use crate::transport::TransportConfig;
 
 /// This member's identity, its client for other members, and its handler.

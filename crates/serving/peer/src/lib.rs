@@ -35,7 +35,6 @@ mod serve;
 mod snapshot;
 mod snapshot_sender;
 mod status;
-mod timeouts;
 mod transport;
 mod version;
 
@@ -55,12 +54,11 @@ mod writer;
 
 pub use client::Client;
 pub use core::is_proposal;
-pub use dial::{BoxFuture, Dial};
+pub use dial::{BoxFuture, ConnectionTimeouts, Dial};
 pub use event::{Event, Level, Value};
 pub use handler::{Handler, ReceiveError, SnapshotReader};
 pub use serve::Body;
 pub use snapshot::SnapshotBody;
 pub use status::{Histogram, Latency, PeerFigures};
-pub use timeouts::ConnectionTimeouts;
 pub use transport::{Transport, TransportConfig};
 pub use version::{Version, VersionError};

@@ -14,13 +14,12 @@ use tokio::sync::Semaphore;
 
 use crate::client::Client;
 use crate::core::{Core, kind_name};
-use crate::dial::Dial;
+use crate::dial::{ConnectionTimeouts, Dial};
 use crate::event::{Event, Level};
 use crate::handler::{Handler, SnapshotReader};
 use crate::limits;
 use crate::peer::{Peer, Remote};
 use crate::status::PeerFigures;
-use crate::timeouts::ConnectionTimeouts;
 use crate::version::Version;
 
 /// The configuration of a transport.

@@ -8,7 +8,7 @@
 //! *Invariants.* In this order, each peer answers from a log index between those of this member's
 //! two views. Lag therefore explains no difference, not even a lower revision.
 //!
-//! *Absent.* Requests, pacing and reports, which are in `server::features::corruption::comparison`.
+//! *Absent.* Requests, pacing and reports, which are in the server's `features::corruption`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

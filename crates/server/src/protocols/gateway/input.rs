@@ -12,12 +12,6 @@ use crate::access::auth::CallOrigin;
 use crate::access::rejections;
 use crate::requests::pipeline::Pipeline;
 
-/// Reads and discards the rest of the body, for at most [`BODY_TIME_MAX`].
-pub(super) async fn drain(input: &mut Source) {
-    let reading = async { while let Ok(Some(_)) = input.next().await {} };
-    let _late = timeout(BODY_TIME_MAX, reading).await;
-}
-
 /// Reads the whole body and returns its first JSON value, or `None` if the body has no value.
 pub(crate) async fn value(
     input: &mut Source,

@@ -11,8 +11,8 @@ use proto::json::{Form, Writer};
 use proto::method::Info;
 use tokio::sync::{mpsc, oneshot};
 
-use super::response::{Failure, Messages, Part};
-use super::{PIECE_BYTES, convert};
+use super::PIECE_BYTES;
+use super::response::{self, Failure, Messages, Part};
 use crate::protocols::services::is_sent_twice;
 use crate::resources::pool::Pool;
 
@@ -86,7 +86,7 @@ impl Lines {
         while let Part::Piece(mut piece) = part {
             // Watchers share a long event, but each has its own JSON, so convert little at a time.
             let block = piece.split_to(piece.len().min(PIECE_BYTES));
-            (writer, out) = convert::push(&self.pool, writer, block, out).await?;
+            (writer, out) = response::convert(&self.pool, writer, block, out).await?;
             if pass != Pass::Collect && out.len() >= PIECE_BYTES {
                 length += out.len();
                 if pass == Pass::Send {

@@ -20,7 +20,6 @@
 //! *Contract.* grpc-gateway v2.29 with etcd v3.7's options, behind grpc-websocket-proxy and Go's
 //! `net/http`.
 
-mod convert;
 #[cfg(test)]
 mod fuzz;
 mod headers;
@@ -110,7 +109,8 @@ async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Source) -> R
     let mut method = head.method;
     if let Some(other) = overridden(&method, &head.headers) {
         // In etcd, parsing the form consumes the body, so the call gets an empty body.
-        input::drain(&mut input).await;
+        input.drain().await;
+        input = Source::Unary(bytes::Bytes::new());
         method = other;
     }
     let (host, address) = (head.host.as_deref(), *head.origin.address());
@@ -122,11 +122,7 @@ async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Source) -> R
     let (route, call) = match checked {
         Ok(checked) => checked,
         Err(failure) => {
-            // Responding before the request has ended resets the stream, and curl then discards the
-            // response.
-            if matches!(input, Source::Http2(_)) {
-                input.drain().await;
-            }
+            input.drain().await;
             return response::failure(&failure);
         }
     };

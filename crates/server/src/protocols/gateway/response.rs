@@ -1,4 +1,4 @@
-//! Reads gRPC responses, and builds the HTTP responses.
+//! Reads gRPC responses, converts them to JSON, and builds the HTTP responses.
 
 use bytes::{Buf, Bytes};
 pub(super) use grpc::json::{Failure, failure};
@@ -6,6 +6,9 @@ use grpc::plain::response::JSON;
 use grpc::{Body, CONTENT_TYPE as GRPC, PREFIX};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use http_body_util::BodyExt;
+use proto::json::Writer;
+
+use crate::resources::pool::Pool;
 
 const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 const TRAILER_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-trailer-content-type");
@@ -115,6 +118,28 @@ impl Messages {
             }
         }
     }
+}
+
+/// The longest piece that an executor thread converts. A longer one would delay other requests.
+const SHORT_BYTES: usize = grpc::blocks::BLOCK_BYTES;
+
+/// Converts the next piece of a message and appends the JSON to `out`. If this future is dropped
+/// while it waits, `writer` and `out` are lost.
+pub(super) async fn convert(
+    pool: &Pool,
+    mut writer: Writer,
+    piece: Bytes,
+    mut out: Vec<u8>,
+) -> Result<(Writer, Vec<u8>), Failure> {
+    let is_short = piece.len() <= SHORT_BYTES;
+    if piece.len() == SHORT_BYTES {
+        // A long response arrives in blocks of this size. Yield to other connections between
+        // blocks.
+        tokio::task::yield_now().await;
+    }
+    let convert = move || writer.push(&piece, &mut out).map(|()| (writer, out));
+    let converted = if is_short { Ok(convert()) } else { pool.run(convert).await };
+    converted.ok().and_then(Result::ok).ok_or(Failure::UNEXPECTED_EOF)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::headers::Call;
 use super::response::{self, Failure, Messages, Part};
-use super::{PIECE_BYTES, PIECES_AHEAD, convert, input};
+use super::{PIECE_BYTES, PIECES_AHEAD, input};
 use crate::access::auth::CallOrigin;
 use crate::requests::pipeline::Pipeline;
 use crate::resources::pool::Pool;
@@ -114,7 +114,7 @@ impl Conversion {
             match self.messages.next().await {
                 Part::Piece(piece) => {
                     let converted =
-                        convert::push(&self.pool, self.writer, piece, std::mem::take(out));
+                        response::convert(&self.pool, self.writer, piece, std::mem::take(out));
                     (self.writer, *out) = converted.await?;
                 }
                 Part::MessageEnd => {}

@@ -47,7 +47,6 @@ pub(super) async fn serve(
             gateway::serve(pipeline, Target::Path(path), origin, request).await
         }
         Err(response) => {
-            // A response before the end of the request would reset an HTTP/2 stream.
             body.drain().await;
             *response
         }

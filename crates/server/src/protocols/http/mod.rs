@@ -17,7 +17,7 @@ mod vars;
 use ::peer::client::{EXIT_PATH, TOKENS_PATH};
 use grpc::plain::{Path, response};
 use grpc::{Body, Source};
-use http::{HeaderValue, Method, Response, StatusCode, Version};
+use http::{HeaderValue, Method, Response, StatusCode};
 use hyper::Request;
 use process::Access;
 use process::ports::Port;
@@ -79,9 +79,7 @@ pub(crate) async fn serve(
     } else if pipeline.options().enable_v2 && v2::serves(&path.bytes) {
         Box::pin(v2::serve(pipeline, origin, path.bytes, request)).await
     } else if v2::is_own_path(&path.bytes) {
-        if request.version() == Version::HTTP_2 {
-            request.body_mut().drain().await;
-        }
+        request.body_mut().drain().await;
         origin.log(rejections::NO_V2, "", |fields| fields);
         v2::not_enabled()
     } else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use grpc::plain::response::JSON;
 use grpc::plain::{Query, gzip, response};
 use grpc::{Body, Source};
-use http::{HeaderValue, Method, Response, StatusCode, Version, header};
+use http::{HeaderValue, Method, Response, StatusCode, header};
 use hyper::Request;
 use process::ports::Port;
 use telemetry::{metrics, profiles};
@@ -37,10 +37,7 @@ impl Probes {
         request: &mut Request<Source>,
     ) -> Response<Body> {
         let api = &self.0;
-        if request.version() == Version::HTTP_2 {
-            // The body is unused, but reading it lets HTTP/2 reject a malformed request.
-            request.body_mut().drain().await;
-        }
+        request.body_mut().drain().await;
         let is_not_get = request.method() != Method::GET;
         let query = Query::of(request.uri().query());
         match path {

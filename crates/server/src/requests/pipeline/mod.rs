@@ -17,7 +17,6 @@
 //! *Absent.* Health, metrics and version probes need no user, and are served by `http::Probes`.
 
 mod local;
-mod observe;
 mod operation;
 mod permit;
 mod watchers;

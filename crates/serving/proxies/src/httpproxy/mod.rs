@@ -10,7 +10,7 @@
 //! ```
 //!
 //! *Invariants.* 1. The proxy never forwards to itself. 2. A data directory belongs to either a
-//! member or a proxy, regardless of the flags (see `server::start::startup`).
+//! member or a proxy, regardless of the flags (see the server's `start::startup`).
 //!
 //! *Absent.* Caching and merging, which the gRPC proxy does. Protocol upgrades such as WebSocket.
 //!

@@ -166,8 +166,8 @@ pub fn decide(
         plan::rights(request, &mut |need| {
             // A certificate without a name is no login. Where etcd refuses it too, etcd's error
             // comes first, because the health checks of its proxy and tools depend on that error.
-            let anonymous =
-                (who.user.is_empty() && !request.accepts_nameless()).then(Identity::default);
+            let anonymous = (who.user.is_empty() && !request.accepts_proxy_certificate())
+                .then(Identity::default);
             let mut callers = std::iter::once(who).chain(anonymous);
             callers
                 .try_for_each(|who| auth.judge(who, need, store.lessor()))

@@ -28,7 +28,7 @@ impl Request for MemberListRequest {
         judge(Need::User)
     }
 
-    fn accepts_nameless(&self) -> bool {
+    fn accepts_proxy_certificate(&self) -> bool {
         true
     }
 
@@ -65,7 +65,7 @@ impl Request for AlarmRequest {
         judge(if self.action == AlarmAction::Get as i32 { Need::User } else { Need::Root })
     }
 
-    fn accepts_nameless(&self) -> bool {
+    fn accepts_proxy_certificate(&self) -> bool {
         self.action == AlarmAction::Get as i32
     }
 
@@ -88,7 +88,7 @@ simple_plans! {
     HashKvRequest: Here, |_| Need::Root;
     MoveLeaderRequest: Here, |_| Need::Root, |it| Subject::member(it.target_id);
     DowngradeRequest: ConfirmedView, |_| Need::Root;
-    StatusRequest: Here [Status] + is_for_learners + accepts_nameless, |_| Need::User;
+    StatusRequest: Here [Status] + is_for_learners + accepts_proxy_certificate, |_| Need::User;
     SnapshotRequest: Here + is_for_learners, |_| Need::Root;
     HealthCheckRequest: Here [Exempt] + is_for_learners + ignores_credentials, |_| Need::Nothing;
     HealthListRequest: Here [Exempt] + is_for_learners + ignores_credentials, |_| Need::Nothing;

@@ -326,7 +326,7 @@ impl Request for LeaseKeepAliveRequest {
         judge(Need::Leased(Right::Write, LeaseId(self.id)))
     }
 
-    fn accepts_nameless(&self) -> bool {
+    fn accepts_proxy_certificate(&self) -> bool {
         true
     }
 

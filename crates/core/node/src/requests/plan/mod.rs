@@ -119,7 +119,7 @@ pub trait Request: Sync {
 
     /// Whether a certificate without a name counts as a user without permissions, as in etcd. Its
     /// gRPC proxy sends such requests without a login, and none creates or deletes anything.
-    fn accepts_nameless(&self) -> bool {
+    fn accepts_proxy_certificate(&self) -> bool {
         false
     }
 
