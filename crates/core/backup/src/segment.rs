@@ -76,7 +76,7 @@ impl Encoder {
         self.mark(LogIndex(0), Revision(0), time_ms);
     }
 
-    pub(crate) fn learners_max(&mut self, count: u64) {
+    pub(crate) fn max_learners(&mut self, count: u64) {
         self.records.push(LEARNERS_MAX);
         encode_varint(count, &mut self.records);
     }

@@ -145,7 +145,7 @@ impl Site {
             base_bytes_per_interval: self.base_bytes_per_interval,
             retention: Some(20 * SECOND),
             verify_interval: Some(SECOND),
-            learners_max: 1,
+            max_learners: 1,
         };
         let (clock, seed) = (self.time.clone(), seed << 32);
         let backup =

@@ -254,7 +254,7 @@ impl Store {
         let mut membership = self.shared.membership.write();
         let table = &self.tables.active;
         let result = membership
-            .change(&change, self.options.learners_max, table)
+            .change(&change, self.options.max_learners, table)
             .map_err(|InvalidEntry(what)| fatal(index, what))?;
         if result.is_ok() {
             membership.store_conf_state(table);

@@ -39,7 +39,7 @@ struct Context {
     is_promote: bool,
     /// The proposer's limit on learners. etcd writes none.
     #[serde(rename = "maxLearners")]
-    learners_max: Option<usize>,
+    max_learners: Option<usize>,
 }
 
 /// The state of a cluster downgrade.
@@ -109,11 +109,11 @@ impl Membership {
 
     /// Applies an entry's effect on the members and the cluster version, without a database. A
     /// rejected or invalid entry has no effect.
-    pub fn replay(&mut self, entry: &Entry, learners_max: usize) {
+    pub fn replay(&mut self, entry: &Entry, max_learners: usize) {
         let data = entry.data.clone().unwrap_or_default();
         if entry.r#type() == EntryType::EntryConfChange {
             if let Ok(change) = proto::decode::<ConfChange>(data) {
-                drop(self.change(&change, learners_max, &Memtable::default()));
+                drop(self.change(&change, max_learners, &Memtable::default()));
             }
             return;
         }
@@ -250,11 +250,11 @@ impl Membership {
         Self { version: None, ..self }
     }
 
-    /// Validates a conf change and applies it. `learners_max` counts if the change has no limit.
+    /// Validates a conf change and applies it. `max_learners` counts if the change has no limit.
     pub(crate) fn change(
         &mut self,
         change: &ConfChange,
-        learners_max: usize,
+        max_learners: usize,
         table: &Memtable,
     ) -> Result<Result<(), ConfChangeError>, InvalidEntry> {
         let id = MemberId(change.node_id());
@@ -270,7 +270,7 @@ impl Membership {
             ConfChangeType::ConfChangeAddNode | ConfChangeType::ConfChangeAddLearnerNode => {
                 let context: Context = read_context(change)?;
                 let learner = kind == ConfChangeType::ConfChangeAddLearnerNode;
-                if let Err(error) = self.check_add(id, &context, learner, learners_max) {
+                if let Err(error) = self.check_add(id, &context, learner, max_learners) {
                     return Ok(Err(error));
                 }
                 same_id(id, context.member.id)?;
@@ -322,7 +322,7 @@ impl Membership {
         id: MemberId,
         context: &Context,
         learner: bool,
-        learners_max: usize,
+        max_learners: usize,
     ) -> Result<(), ConfChangeError> {
         let member = self.members.get(&id);
         if context.is_promote {
@@ -335,11 +335,11 @@ impl Membership {
         if self.has_url_of(&context.member.peer_urls, None) {
             return Err(ConfChangeError::PeerUrlExists);
         }
-        let carried = context.learners_max;
+        let carried = context.max_learners;
         mutant!(OwnLearnerLimit, let carried = None);
-        let learners_max = if self.has_old_etcd() { 1 } else { carried.unwrap_or(learners_max) };
+        let max_learners = if self.has_old_etcd() { 1 } else { carried.unwrap_or(max_learners) };
         let learners = self.members.values().filter(|member| member.is_learner).count();
-        if learner && context.member.is_learner && learners + 1 > learners_max {
+        if learner && context.member.is_learner && learners + 1 > max_learners {
             return Err(ConfChangeError::TooManyLearners);
         }
         Ok(())

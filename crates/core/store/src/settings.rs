@@ -33,12 +33,12 @@ impl Shared {
         };
         // Refuse it here, because an etcd member with a higher limit would accept the entry.
         let mut members = self.membership.read().clone();
-        let tried = members.change(change, self.learners_max, &Memtable::default());
+        let tried = members.change(change, self.max_learners, &Memtable::default());
         if let Ok(Err(error @ ConfChangeError::TooManyLearners)) = tried {
             return Err(error);
         }
         // Another learner may be added first, so the entry needs the limit too.
-        let limit = format!(r#","maxLearners":{}}}"#, self.learners_max);
+        let limit = format!(r#","maxLearners":{}}}"#, self.max_learners);
         change.context = Some([fields, limit.as_bytes()].concat().into());
         Ok(())
     }
@@ -46,8 +46,8 @@ impl Shared {
 
 impl Store {
     /// Sets the limit on learners for the following entries that carry none.
-    pub fn assume_learners_max(&mut self, learners_max: usize) {
-        self.options.learners_max = learners_max;
+    pub fn assume_max_learners(&mut self, max_learners: usize) {
+        self.options.max_learners = max_learners;
     }
 
     /// Returns the `grant` in `request` with the TTL that its lease gets.

@@ -39,7 +39,7 @@ pub struct Shared {
     /// The minimum TTL of the leases that this member proposes, in seconds.
     pub(crate) min_lease_ttl: i64,
     /// The limit on learners for the changes that this member proposes.
-    pub(crate) learners_max: usize,
+    pub(crate) max_learners: usize,
     /// The space quota, or [`NO_QUOTA`] if it is disabled.
     pub(crate) quota_bytes: AtomicU64,
     /// See [`Self::set_has_hashing_peer`].

@@ -60,25 +60,25 @@ pub struct StoreOptions {
     /// The minimum lease TTL in seconds; see [`Shared::prepare_request`].
     pub min_lease_ttl: i64,
     /// The number of rows between two pauses of a compaction. No slice has more.
-    pub compaction_batch: usize,
+    pub compaction_batch_limit: usize,
     /// The most bytes in use at which a compaction reads all rows, to compute and cache etcd's hash
     /// of them. After a larger compaction, [`View::hash_kv`] answers as etcd does after a restart.
     pub hashed_bytes_max: u64,
     /// The limit on learners; see [`Shared::prepare_change`].
-    pub learners_max: usize,
+    pub max_learners: usize,
     /// The major and minor etcd version that this server announces.
     pub server_version: (u64, u64),
     /// How long a simple token stays valid after its last use.
-    pub token_ttl: Duration,
+    pub auth_token_ttl: Duration,
     /// Whether to skip the ranges in transactions that other members proposed, because no client on
     /// this member waits for their results.
     pub omits_foreign_ranges: bool,
     /// Whether a write that returns many rows is answered with [`crate::Response::Deferred`].
     pub defers_long_rows: bool,
     /// Whether the v2 API is served. If so, the v2 keys of an older etcd are migrated.
-    pub serves_v2: bool,
+    pub enable_v2: bool,
     /// Whether old v2 keys are deleted if the v2 API is not served. Otherwise they block startup.
-    pub drops_v2: bool,
+    pub drops_v2_data: bool,
     /// How reading the database and building the key index are run: in parallel or in sequence.
     pub join: Join,
     /// The largest key index that keeps serving reads while [`Store::replace`] builds the next.
@@ -91,15 +91,15 @@ impl Default for StoreOptions {
             member: MemberId::NONE,
             quota_bytes: Some(base::limits::QUOTA_DEFAULT_BYTES),
             min_lease_ttl: 2,
-            compaction_batch: 1000,
+            compaction_batch_limit: 1000,
             hashed_bytes_max: HASHED_BYTES_MAX,
-            learners_max: 1,
+            max_learners: 1,
             server_version: base::etcd::LINE,
-            token_ttl: base::limits::TOKEN_TTL_DEFAULT,
+            auth_token_ttl: base::limits::TOKEN_TTL_DEFAULT,
             omits_foreign_ranges: false,
             defers_long_rows: false,
-            serves_v2: false,
-            drops_v2: false,
+            enable_v2: false,
+            drops_v2_data: false,
             join: in_turn,
             replaced_index_bytes_max: 32 << 20,
         }
@@ -225,11 +225,11 @@ impl Store {
             membership: RwLock::new(loaded.membership),
             alarms: RwLock::new(loaded.alarms),
             auth: AuthState::new(loaded.auth),
-            tokens: Tokens::new(options.token_ttl),
+            tokens: Tokens::new(options.auth_token_ttl),
             storage_version: RwLock::new(loaded.storage_version),
             v2: Arc::new(loaded.v2),
             min_lease_ttl: options.min_lease_ttl,
-            learners_max: options.learners_max,
+            max_learners: options.max_learners,
             quota_bytes: AtomicU64::new(options.quota_bytes.unwrap_or(NO_QUOTA)),
             has_hashing_peer: AtomicBool::new(false),
         });
@@ -523,8 +523,8 @@ impl Store {
     }
 
     /// The number of rows between two pauses of a compaction.
-    pub fn compaction_batch(&self) -> usize {
-        self.options.compaction_batch.max(1)
+    pub fn compaction_batch_limit(&self) -> usize {
+        self.options.compaction_batch_limit.max(1)
     }
 
     /// The number of rows that the running compaction has found and not yet removed.
@@ -545,7 +545,7 @@ impl Store {
     /// Runs one bounded slice of the pending compaction, and returns whether work remains. The
     /// removals reach the disk with the next commit.
     pub fn compact_slice(&mut self) -> Result<bool, Fatal> {
-        let batch = self.compaction_batch().min(SLICE_ROWS_MAX);
+        let batch = self.compaction_batch_limit().min(SLICE_ROWS_MAX);
         let Some(compaction) = &mut self.removing else { return Ok(false) };
         let (core, tables) = (&self.core, &self.tables);
         let is_done = compaction.slice(core, tables, batch)?;

@@ -75,7 +75,7 @@ pub struct ApplyOptions {
     /// The clock that paces compactions.
     pub clock: Arc<dyn Clock>,
     /// The pause between two slices of a compaction. With `None` it depends on a slice's duration.
-    pub compaction_pause: Option<Duration>,
+    pub compaction_sleep_interval: Option<Duration>,
 }
 
 /// The stage that the row removal of a physical compaction has reached.
@@ -126,7 +126,7 @@ impl ApplyWorker {
         files: DataFiles,
         options: ApplyOptions,
     ) -> Self {
-        let ApplyOptions { member, ids, clock, compaction_pause: pause } = options;
+        let ApplyOptions { member, ids, clock, compaction_sleep_interval: pause } = options;
         store.postpone_events();
         Self {
             member,
@@ -274,7 +274,7 @@ impl ApplyWorker {
     fn sweep_slice(&mut self, listener: &mut dyn Listener) -> Result<(), Fatal> {
         let (now, bounds) = (self.clock.now(), self.sweep_bounds);
         let sweep = self.sweep.get_or_insert_with(|| {
-            let flags = Flags { batch: self.store.compaction_batch(), pause: self.pause };
+            let flags = Flags { batch: self.store.compaction_batch_limit(), pause: self.pause };
             Sweep::new(self.store.handle().view().compact_revision(), now, flags)
         });
         let is_forced = sweep.is_behind(bounds);

@@ -538,12 +538,12 @@ pub fn open(
     let identity = check_log(dir, log, found.index())?;
     let store = store(identity);
     let mut inspected = found.load(&store, now)?;
-    let (found, damage) = damaged::check_repairable(found, role, recorded, store.learners_max)?;
+    let (found, damage) = damaged::check_repairable(found, role, recorded, store.max_learners)?;
     if let Some(store) = &inspected {
         check_database(dir, identity.member, store, log)?;
     }
     let old_members =
-        OldMembers::read(recorded, inspected.as_ref(), identity.member, store.learners_max);
+        OldMembers::read(recorded, inspected.as_ref(), identity.member, store.max_learners);
     if let (Some(store), Some(old)) = (&mut inspected, &old_members) {
         store.correct_members(&old.applied);
     }

@@ -32,10 +32,10 @@ pub(crate) fn check_repairable(
     found: Found,
     role: Role,
     recorded: Recorded<'_>,
-    learners_max: usize,
+    max_learners: usize,
 ) -> Result<(Found, Option<Damaged>), StartError> {
     let Found::Damaged(error) = found else { return Ok((found, None)) };
-    match rebuild_members(recorded, learners_max) {
+    match rebuild_members(recorded, max_learners) {
         Some((members, conf_state))
             if role == Role::Member && conf_state.voters.len() + conf_state.learners.len() > 1 =>
         {
@@ -49,7 +49,7 @@ pub(crate) fn check_repairable(
 /// The members as of the commit index of the log; `None` when they cannot be known.
 fn rebuild_members(
     recorded: Recorded<'_>,
-    learners_max: usize,
+    max_learners: usize,
 ) -> Option<(Membership, ConfStateRow)> {
     let log = recorded.log;
     let commit = raft::proven_commit(LogIndex(log.hard_state.commit()), &log.entries).get();
@@ -61,7 +61,7 @@ fn rebuild_members(
     });
     match in_file {
         Some(snapshot) => {
-            let members = recorded.members_at(&snapshot, commit, learners_max);
+            let members = recorded.members_at(&snapshot, commit, max_learners);
             let conf_state = members.conf_state();
             Some((members.without_version(), conf_state))
         }

@@ -39,7 +39,7 @@ impl OldMembers {
         recorded: Recorded<'_>,
         state: Option<&Store>,
         own: MemberId,
-        learners_max: usize,
+        max_learners: usize,
     ) -> Option<Self> {
         let (log, stored) = (recorded.log, state.and_then(cluster_version));
         let is_old = match stored {
@@ -59,7 +59,7 @@ impl OldMembers {
         }
         let applied_index = state.map_or(0, |store| store.applied().0.get());
         let commit = log.hard_state.commit().max(applied_index);
-        let members_at = |index| recorded.members_at(&snapshot, index, learners_max);
+        let members_at = |index| recorded.members_at(&snapshot, index, max_learners);
         let applied = members_at(applied_index);
         // A change after the commit index may or may not take effect, so both outcomes count.
         let (committed, last) = (members_at(commit), members_at(u64::MAX));

@@ -46,10 +46,10 @@ impl Recorded<'_> {
 
     /// The members and the cluster version once the entries up to `index` are applied to those of
     /// the [snapshot](Self::snapshot).
-    pub fn members_at(self, snapshot: &Old, index: u64, learners_max: usize) -> Membership {
+    pub fn members_at(self, snapshot: &Old, index: u64, max_learners: usize) -> Membership {
         let mut members = snapshot.membership().clone();
         let entries = self.log.entries.iter().take_while(|entry| entry.index() <= index);
-        entries.for_each(|entry| members.replay(entry, learners_max));
+        entries.for_each(|entry| members.replay(entry, max_learners));
         members
     }
 }

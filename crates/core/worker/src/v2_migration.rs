@@ -69,11 +69,11 @@ impl V2Fate {
         options: &StoreOptions,
     ) -> Result<Self, StartError> {
         let (dir, census) = (dir.root().to_owned(), old.census());
-        match options.serves_v2 {
+        match options.enable_v2 {
             true if is_alone && old.was_used() => Ok(Self::Imported),
             _ if census.is_empty() => Ok(Self::Empty),
             true => Err(StartError::KeysOfSeveral { dir, census }),
-            false if options.drops_v2 => Ok(Self::Dropped),
+            false if options.drops_v2_data => Ok(Self::Dropped),
             false => Err(StartError::KeysNotServed { dir, census }),
         }
     }

@@ -212,7 +212,7 @@ pub(crate) fn of_key_access(method: Method, status: &Status) -> Option<Cause> {
 
 /// The value of a cause's setting, if it is a number that requests are compared with.
 pub(crate) fn limit(cause: Cause, options: &Options) -> Option<usize> {
-    [(TOO_LARGE, options.request_bytes_max), (TOO_MANY_OPERATIONS, options.txn_ops_max)]
+    [(TOO_LARGE, options.max_request_bytes), (TOO_MANY_OPERATIONS, options.max_txn_ops)]
         .into_iter()
         .find_map(|(limited, limit)| (limited == cause).then_some(limit))
 }

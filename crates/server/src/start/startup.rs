@@ -160,15 +160,15 @@ fn node_config(config: &Config) -> NodeConfig {
 fn store_options(config: &Config) -> StoreOptions {
     StoreOptions {
         quota_bytes: config.quota(),
-        compaction_batch: size(config.or_default(|it| it.compaction_batch_limit)),
+        compaction_batch_limit: size(config.or_default(|it| it.compaction_batch_limit)),
         hashed_bytes_max: match config.gate(config::Gate::CompactHashCheck) {
             true => u64::MAX,
             false => store::HASHED_BYTES_MAX,
         },
-        learners_max: size(config.max_learners),
-        serves_v2: config.enable_v2,
-        drops_v2: config.drops_v2_data,
-        token_ttl: Duration::from_secs(config.or_default(|it| it.auth_token_ttl)),
+        max_learners: size(config.max_learners),
+        enable_v2: config.enable_v2,
+        drops_v2_data: config.drops_v2_data,
+        auth_token_ttl: Duration::from_secs(config.or_default(|it| it.auth_token_ttl)),
         ..StoreOptions::default()
     }
 }

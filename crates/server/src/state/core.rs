@@ -35,8 +35,8 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
     pub(crate) receive_bytes_max: usize,
-    pub(crate) request_bytes_max: usize,
-    pub(crate) txn_ops_max: usize,
+    pub(crate) max_request_bytes: usize,
+    pub(crate) max_txn_ops: usize,
     pub(crate) strict_reconfig_check: bool,
     /// The settings that SIGHUP can reload.
     pub(crate) live: Arc<Live>,
@@ -71,8 +71,8 @@ impl Options {
             config.or_default(|it| it.watch_progress_notify_interval).max(PROGRESS_INTERVAL_MIN);
         Self {
             receive_bytes_max: config.receive_bytes_max(),
-            request_bytes_max: bytes(config.max_request_bytes),
-            txn_ops_max: bytes(config.max_txn_ops),
+            max_request_bytes: bytes(config.max_request_bytes),
+            max_txn_ops: bytes(config.max_txn_ops),
             strict_reconfig_check: config.strict_reconfig_check,
             live,
             capacities,

@@ -97,7 +97,11 @@ fn config(dir: PathBuf, name: &str, members: &[InitialMember], network: Network)
             server_version: base::etcd::LINE,
             seed: 0,
         },
-        store: store::StoreOptions { quota_bytes: None, compaction_batch: 1_000, ..<_>::default() },
+        store: store::StoreOptions {
+            quota_bytes: None,
+            compaction_batch_limit: 1_000,
+            ..<_>::default()
+        },
         leader_priority: node::Priority::default(),
         max_request_bytes: 1 << 20,
         compaction_sleep_interval: None,

@@ -125,7 +125,7 @@ impl MemberConfig {
         }
         if let Some(census) = opened.dropped_v2() {
             observer.dropping_v2(census);
-        } else if self.store.drops_v2 {
+        } else if self.store.drops_v2_data {
             observer.no_v2_to_drop();
         }
         if let Some(census) = opened.migrate_v2(clock.now())? {

@@ -73,7 +73,7 @@ pub(super) fn open(
     // The quota does not change the state. Each segment has the limit on learners.
     let options = StoreOptions {
         quota_bytes: None,
-        learners_max: usize::MAX,
+        max_learners: usize::MAX,
         omits_foreign_ranges: true,
         defers_long_rows: true,
         ..StoreOptions::default()

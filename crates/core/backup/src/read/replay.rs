@@ -41,7 +41,7 @@ pub(super) struct Batch {
     pub(super) earliest_ms: Option<u64>,
     /// The same for the next batch.
     next_earliest_ms: Option<u64>,
-    learners_max: Option<u64>,
+    max_learners: Option<u64>,
 }
 
 impl Batch {
@@ -54,7 +54,7 @@ impl Batch {
                 *self = Self { index, revision, time_ms, earliest_ms, ..*self };
             }
             Record::Earliest(time_ms) => self.next_earliest_ms = Some(time_ms),
-            Record::LearnersMax(count) => self.learners_max = Some(count),
+            Record::LearnersMax(count) => self.max_learners = Some(count),
         }
         None
     }
@@ -93,8 +93,8 @@ impl Replay {
         name: &str,
     ) -> Result<(), RestoreError> {
         let mismatch = |what| RestoreError::Mismatch { name: name.to_owned(), what };
-        if let Some(max) = batch.learners_max {
-            self.store.assume_learners_max(usize::try_from(max).unwrap_or(usize::MAX));
+        if let Some(max) = batch.max_learners {
+            self.store.assume_max_learners(usize::try_from(max).unwrap_or(usize::MAX));
         }
         let applied = self.store.apply(&entry, Moment::default());
         applied.map_err(|error| mismatch(error.to_string()))?;

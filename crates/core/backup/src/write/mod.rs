@@ -70,7 +70,7 @@ pub struct Settings {
     /// The time between two verifications. `None` if this member does not verify.
     pub verify_interval: Option<Duration>,
     /// `--max-learners`. It counts for an entry that adds a learner and carries no limit.
-    pub learners_max: u64,
+    pub max_learners: u64,
 }
 
 impl Settings {

@@ -93,7 +93,7 @@ impl Stream {
         }
         self.active_ms = now_ms;
         let (mut encoder, mut upcoming) = (Encoder::default(), marks.iter());
-        encoder.learners_max(backup.settings.learners_max);
+        encoder.max_learners(backup.settings.max_learners);
         let (mut marked, mut time_ms) = (from.index, 0);
         let is_continuous = self.reader.read((last.index, last.term), &mut |entry| {
             if entry.index() > marked.get()

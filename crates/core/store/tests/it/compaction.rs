@@ -117,7 +117,8 @@ fn the_compaction_of_a_large_database_reads_only_what_it_removes() {
 
 #[test]
 fn each_row_is_passed_once_in_slices_that_a_huge_batch_limit_does_not_enlarge() {
-    let mut member = Member::new(StoreOptions { compaction_batch: usize::MAX, ..<_>::default() });
+    let mut member =
+        Member::new(StoreOptions { compaction_batch_limit: usize::MAX, ..<_>::default() });
     (0..2_500).chain(0..2_500).for_each(|key| put(&mut member, key));
     for _ in 0..10 {
         let (key, value) = ("large".into(), vec![0; 64 << 10].into());
@@ -184,7 +185,7 @@ fn writes_of_any_size_weigh_at_least_three_quarters_of_their_removal() {
 #[test]
 fn slices_are_bounded_and_a_crash_after_any_of_them_changes_nothing() {
     let run = |slices| {
-        let mut member = Member::new(StoreOptions { compaction_batch: 2, ..<_>::default() });
+        let mut member = Member::new(StoreOptions { compaction_batch_limit: 2, ..<_>::default() });
         for round in 0..30 {
             put(&mut member, 9);
             put(&mut member, round % 4);

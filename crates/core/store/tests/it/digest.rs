@@ -113,7 +113,7 @@ fn request(u: &mut Unstructured<'_>, revision: i64) -> Result<Request> {
 fn the_running_digest_equals_a_full_scan() {
     let run = |u: &mut Unstructured<'_>| -> Result<()> {
         let mut eager = Member::new(<_>::default());
-        let mut lazy = Member::new(StoreOptions { compaction_batch: 9, ..<_>::default() });
+        let mut lazy = Member::new(StoreOptions { compaction_batch_limit: 9, ..<_>::default() });
         let of = |member: &Member, at| member.view().digests(LogIndex(at));
         for last in 1..=80 {
             let request = request(u, eager.revision().0)?;

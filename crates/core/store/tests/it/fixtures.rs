@@ -73,7 +73,8 @@ fn rows(view: &bolt::View) -> BTreeMap<Bytes, Vec<(Bytes, Bytes)>> {
 /// Replays the `history` log on a new member. Each compaction finishes before the next entry, as it
 /// did when the fixture was recorded.
 fn replayed() -> Member {
-    let mut member = Member::new(StoreOptions { compaction_batch: 20, ..StoreOptions::default() });
+    let mut member =
+        Member::new(StoreOptions { compaction_batch_limit: 20, ..StoreOptions::default() });
     for entry in entries("history") {
         member.store().apply(&entry, Moment::default()).expect("etcd applied it");
         member.sweep();

@@ -330,7 +330,7 @@ fn check_changes_of(view: &View, mut from: Revision, key: &[u8], other: &[u8]) {
 fn every_answer_is_the_models() {
     arbtest(|u| {
         let options = StoreOptions {
-            compaction_batch: 3,
+            compaction_batch_limit: 3,
             hashed_bytes_max: *u.choose(&[0, u64::MAX])?,
             member: MemberId(u.int_in_range(0..=1)?),
             omits_foreign_ranges: u.arbitrary()?,
@@ -360,7 +360,7 @@ fn every_answer_is_the_models() {
 fn a_crash_anywhere_loses_nothing_of_the_log() {
     arbtest(|u| {
         let options = StoreOptions {
-            compaction_batch: 2,
+            compaction_batch_limit: 2,
             hashed_bytes_max: *u.choose(&[0, u64::MAX])?,
             ..StoreOptions::default()
         };
@@ -426,7 +426,7 @@ fn a_short_range_is_complete_or_declined() {
 #[test]
 fn a_selection_reads_the_same_after_writes_and_compactions() {
     arbtest(|u| {
-        let options = StoreOptions { compaction_batch: 3, ..StoreOptions::default() };
+        let options = StoreOptions { compaction_batch_limit: 3, ..StoreOptions::default() };
         let (mut member, mut model) = (Member::new(options), Model::new());
         let mut open = vec![];
         for _ in 0..u.arbitrary_len::<[u8; 24]>()?.min(150) {
@@ -470,7 +470,7 @@ fn a_selection_reads_the_same_after_writes_and_compactions() {
 #[test]
 fn an_old_view_reads_the_same_until_a_compaction_overtakes_it() {
     arbtest(|u| {
-        let options = StoreOptions { compaction_batch: 3, ..StoreOptions::default() };
+        let options = StoreOptions { compaction_batch_limit: 3, ..StoreOptions::default() };
         let (mut member, mut model) = (Member::new(options), Model::new());
         // Each old view, with the model at that time and whether a compaction was in progress.
         let mut old = vec![];

@@ -403,7 +403,7 @@ impl goldenscript::Runner for Script {
                 let quota = args.number("quota")? as u64;
                 self.member = Member::new(StoreOptions {
                     quota_bytes: Some(quota).filter(|quota| *quota > 0),
-                    compaction_batch: args.number("batch")?.max(1) as usize,
+                    compaction_batch_limit: args.number("batch")?.max(1) as usize,
                     ..StoreOptions::default()
                 });
             }

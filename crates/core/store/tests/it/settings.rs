@@ -29,8 +29,8 @@ fn refusal(member: &mut Member, change: &ConfChange) -> Option<ConfChangeError> 
     member.change(change).expect("not fatal").conf_change.expect("a conf change").refused
 }
 
-fn voter(learners_max: usize) -> Member {
-    let mut member = Member::new(StoreOptions { learners_max, ..<_>::default() });
+fn voter(max_learners: usize) -> Member {
+    let mut member = Member::new(StoreOptions { max_learners, ..<_>::default() });
     assert_eq!(refusal(&mut member, &add(1)), None);
     member
 }

@@ -48,7 +48,7 @@ pub(crate) struct Settings {
     pub(crate) snapshot_count: u64,
     pub(crate) catchup_entries: u64,
     pub(crate) retained: (usize, usize),
-    pub(crate) compaction_batch: usize,
+    pub(crate) compaction_batch_limit: usize,
     /// Whether to sync. `CRASH_SYNC=off` disables syncs, to show that the tests then fail.
     pub(crate) sync: bool,
 }
@@ -60,7 +60,7 @@ impl Settings {
             snapshot_count: 15 + rng.below(100),
             catchup_entries: 5 + rng.below(50),
             retained: (1 + rng.below(3) as usize, 1 + rng.below(3) as usize),
-            compaction_batch: 3 + rng.below(60) as usize,
+            compaction_batch_limit: 3 + rng.below(60) as usize,
             sync: std::env::var("CRASH_SYNC").map_or(true, |how| how != "off"),
         }
     }
@@ -80,8 +80,8 @@ impl Settings {
         StoreOptions {
             member,
             quota_bytes: None,
-            compaction_batch: self.compaction_batch,
-            learners_max: 1,
+            compaction_batch_limit: self.compaction_batch_limit,
+            max_learners: 1,
             ..StoreOptions::default()
         }
     }
@@ -367,7 +367,7 @@ impl Member {
             member,
             ids: Arc::clone(&ids),
             clock: Arc::clone(&clock),
-            compaction_pause: None,
+            compaction_sleep_interval: None,
         };
         let wal_dir = dir.wal().to_owned();
         let database = settings.files().database;

@@ -62,11 +62,11 @@ fn used() -> SimDisk {
     left(&alone(), 5, &requests)
 }
 
-fn open(disk: &SimDisk, role: Role, serves_v2: bool) -> Result<Opened, StartError> {
+fn open(disk: &SimDisk, role: Role, enable_v2: bool) -> Result<Opened, StartError> {
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let store = |identity: Identity| StoreOptions {
         member: identity.member,
-        serves_v2,
+        enable_v2,
         ..StoreOptions::default()
     };
     bootstrap::open(&shared, &directory(), &files(), store, Moment::default(), role)
@@ -162,9 +162,9 @@ fn returning_to_etcd_is_atomic_under_power_loss() {
 
 #[test]
 fn members_that_would_lose_keys_or_differ_are_refused_unchanged() {
-    let refused = |disk: &SimDisk, serves_v2| {
+    let refused = |disk: &SimDisk, enable_v2| {
         let before = disk.live_image();
-        let error = open(disk, Role::Member, serves_v2).map(|_| ()).unwrap_err();
+        let error = open(disk, Role::Member, enable_v2).map(|_| ()).unwrap_err();
         assert_eq!(disk.live_image(), before, "{error}");
         error.to_string()
     };
@@ -190,7 +190,7 @@ fn dropping_keys_survives_power_loss() {
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let store = |identity: Identity| StoreOptions {
             member: identity.member,
-            drops_v2: true,
+            drops_v2_data: true,
             ..StoreOptions::default()
         };
         let now = Moment::default();

@@ -96,7 +96,7 @@ pub(crate) fn prepare(
         base_bytes_per_interval: if is_interval_given { u64::MAX } else { DAILY_BASE_BYTES },
         retention: unless_zero(flags.retention),
         verify_interval: unless_zero(flags.verify_interval),
-        learners_max: config.max_learners,
+        max_learners: config.max_learners,
     };
     let mut seed = [0; 8];
     platform::fill_random(&mut seed)

@@ -75,7 +75,7 @@ pub(super) fn log_too_long(
         let fields = fields.text("method", path).number("request-bytes", length);
         fields
             .key(first_key(start).as_deref())
-            .number("limit", pipeline.options().request_bytes_max)
+            .number("limit", pipeline.options().max_request_bytes)
     });
 }
 

@@ -181,17 +181,17 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
             request.revision = revision.get();
         }
         request.key = [&last_key[..], &[0]].concat().into();
-        request.limit = adjusted(request.limit, bytes, permit.pipeline.options().request_bytes_max);
+        request.limit = adjusted(request.limit, bytes, permit.pipeline.options().max_request_bytes);
         // As in etcd, a negative limit means no limit, and a single response then has all rows.
         request.limit = request.limit.min(limit - sent);
     }
 }
 
 /// Doubles the row limit after a small response, and halves it after a large response.
-fn adjusted(limit: i64, bytes: usize, request_bytes_max: usize) -> i64 {
-    if bytes < request_bytes_max / 2 {
+fn adjusted(limit: i64, bytes: usize, max_request_bytes: usize) -> i64 {
+    if bytes < max_request_bytes / 2 {
         limit.saturating_mul(2)
-    } else if bytes > 2 * request_bytes_max {
+    } else if bytes > 2 * max_request_bytes {
         (limit / 2).max(1)
     } else {
         limit

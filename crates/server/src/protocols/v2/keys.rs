@@ -131,7 +131,7 @@ pub(super) async fn change(api: &Api, change: Change) -> Result<Arc<Event>, Fail
 /// Rejects a first write that is certain to fail, so that it does not mark the data directories.
 async fn check_first_write(api: &Api, change: &Change) -> Result<(), Failure> {
     api.bounded_read_index().await?;
-    if change.encoded_len() + ENTRY_OVERHEAD_BYTES > api.options.request_bytes_max {
+    if change.encoded_len() + ENTRY_OVERHEAD_BYTES > api.options.max_request_bytes {
         return Err(Rejected::RequestTooLarge.into());
     }
     if api.store.is_raised(AlarmType::Corrupt) {

@@ -101,7 +101,7 @@ impl Permit {
 
 /// Validates a request and checks the space quota.
 pub(super) fn plan(api: &Api, request: &dyn Request) -> Result<Way, Rejection> {
-    plan::plan(request, &Standing { store: &api.store, txn_ops_max: api.options.txn_ops_max })
+    plan::plan(request, &Standing { store: &api.store, max_txn_ops: api.options.max_txn_ops })
 }
 
 /// Like [`plan()`], but exceeding the quota of a voter also raises the `NOSPACE` alarm.

@@ -181,7 +181,7 @@ pub(super) fn spawn(
         member: node.member,
         ids: Arc::clone(&ids),
         clock: Arc::clone(clock),
-        compaction_pause: config.compaction_sleep_interval,
+        compaction_sleep_interval: config.compaction_sleep_interval,
     };
     let apply = ApplyWorker::new(opened.store, Arc::clone(&exchange), files, options);
     let responder = Responder::new(

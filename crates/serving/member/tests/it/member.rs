@@ -66,7 +66,11 @@ fn config() -> MemberConfig {
             server_version: base::etcd::LINE,
             seed: 0,
         },
-        store: store::StoreOptions { quota_bytes: None, compaction_batch: 10, ..<_>::default() },
+        store: store::StoreOptions {
+            quota_bytes: None,
+            compaction_batch_limit: 10,
+            ..<_>::default()
+        },
         leader_priority: node::Priority::default(),
         max_request_bytes: 4096,
         compaction_sleep_interval: None,

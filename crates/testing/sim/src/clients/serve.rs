@@ -46,7 +46,7 @@ impl World {
         let metadata = Metadata::default();
         let is_learner = status.is_learner && !is_replica;
         let admitted = plan::admit(request.is_for_learners(), &metadata, is_learner, || true);
-        let standing = Standing { store: &store, txn_ops_max: TXN_OPS_MAX };
+        let standing = Standing { store: &store, max_txn_ops: TXN_OPS_MAX };
         let way = admitted.map_err(Rejection::from).and_then(|()| plan::plan(request, &standing));
         if way.as_ref().is_err_and(|refusal| refusal.raises_alarm(status.is_learner)) {
             propose(member, alarm_request(AlarmAction::Activate, id), Who::default());

@@ -260,7 +260,7 @@ impl Member {
             ids: Arc::clone(&ids),
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
             // The world schedules the pauses between compaction slices.
-            compaction_pause: None,
+            compaction_sleep_interval: None,
         };
         let (disk, wal_dir) = (Arc::clone(&files.disk), files.dir.wal().to_owned());
         let worker_clock = || Arc::clone(&clock) as Arc<dyn Clock>;

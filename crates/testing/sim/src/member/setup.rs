@@ -51,7 +51,7 @@ impl Setup {
             segment_bytes: self.settings.segment_bytes,
             bounds: self.settings.bounds,
             quota_bytes: self.settings.quota_bytes,
-            learners_max: *rng.pick(&[0, 1, 1, 1, 2, 3]),
+            max_learners: *rng.pick(&[0, 1, 1, 1, 2, 3]),
             commit_pace: CommitPace {
                 interval: Duration::from_millis(*rng.pick(&[30, 100, 100, 300])),
                 changes_max: *rng.pick(&[50, 10_000]),

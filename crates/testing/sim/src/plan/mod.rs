@@ -47,7 +47,7 @@ pub struct Settings {
     /// The numbers of log segments and of snapshot files that are retained.
     pub retained: (usize, usize),
     /// The number of rows in one slice of a compaction.
-    pub compaction_batch: usize,
+    pub compaction_batch_limit: usize,
     /// The most bytes in use at which a compaction is hashed.
     pub hashed_bytes_max: u64,
     /// The size of the page cache.
@@ -55,7 +55,7 @@ pub struct Settings {
     /// Whether the remaining time of leases is checkpointed in the log.
     pub checkpoints: bool,
     /// The limit on learners.
-    pub learners_max: usize,
+    pub max_learners: usize,
     /// When the database is committed.
     pub commit_pace: CommitPace,
     /// The space quota.
@@ -74,11 +74,11 @@ impl Settings {
             snapshot_count: 15 + rng.below(100),
             catchup_entries: 5 + rng.below(50),
             retained: (1 + small(rng, 3), 1 + small(rng, 3)),
-            compaction_batch: 3 + small(rng, 60),
+            compaction_batch_limit: 3 + small(rng, 60),
             hashed_bytes_max: *rng.pick(&[64 << 10, 256 << 10, store::HASHED_BYTES_MAX]),
             cache_bytes: *rng.pick(&[1 << 14, 1 << 17, 1 << 20]),
             checkpoints: rng.one_in(4),
-            learners_max: 1,
+            max_learners: 1,
             commit_pace: CommitPace::default(),
             quota_bytes: None,
             bounds: Bounds::default(),
@@ -103,14 +103,14 @@ impl Settings {
         StoreOptions {
             member,
             quota_bytes: self.quota_bytes,
-            compaction_batch: self.compaction_batch,
+            compaction_batch_limit: self.compaction_batch_limit,
             hashed_bytes_max: self.hashed_bytes_max,
-            learners_max: self.learners_max,
+            max_learners: self.max_learners,
             omits_foreign_ranges: true,
             defers_long_rows: true,
-            serves_v2: false,
-            drops_v2: false,
-            token_ttl: TOKEN_TTL,
+            enable_v2: false,
+            drops_v2_data: false,
+            auth_token_ttl: TOKEN_TTL,
             ..StoreOptions::default()
         }
     }
@@ -466,7 +466,7 @@ impl Plan {
             base_bytes_per_interval: u64::MAX,
             retention: rng.pick(&[None, Some(2), Some(10), Some(30)]).map(Duration::from_secs),
             verify_interval: None,
-            learners_max: 1,
+            max_learners: 1,
         };
         let backups = Backups {
             settings,
@@ -521,7 +521,7 @@ impl Plan {
             Settings {
                 segment_bytes: 16 << 10,
                 catchup_entries: 30 + rng.below(50),
-                compaction_batch: batch,
+                compaction_batch_limit: batch,
                 bounds,
                 sweep: SweepBounds { pending: batch * (1 + small(rng, 3)), debt: 8 * batch },
                 ..Settings::draw(rng)

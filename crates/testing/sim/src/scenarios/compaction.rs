@@ -93,7 +93,7 @@ fn remove(world: &mut World, key: &str) -> Result<i64, Failure> {
 fn in_slices(seed: u64, founders: u64) -> Plan {
     let mut plan = Plan::quiet(seed, founders);
     for settings in &mut plan.settings {
-        settings.compaction_batch = 2;
+        settings.compaction_batch_limit = 2;
     }
     plan
 }

@@ -305,7 +305,7 @@ fn last_member_learns_of_removal(seed: u64) -> Report {
 fn torn_catch_up(seed: u64) -> Report {
     let mut plan = Plan::quiet(seed, 3);
     for settings in &mut plan.settings {
-        (settings.learners_max, settings.snapshot_count) = (2, 1_000);
+        (settings.max_learners, settings.snapshot_count) = (2, 1_000);
     }
     each(
         seed,

@@ -229,10 +229,10 @@ fn check_stopped(dir: &DataDir, config: &Config, report: &mut Report) -> Option<
 fn store_options(config: &Config) -> StoreOptions {
     StoreOptions {
         quota_bytes: None,
-        learners_max: usize::try_from(config.max_learners).unwrap_or(usize::MAX),
+        max_learners: usize::try_from(config.max_learners).unwrap_or(usize::MAX),
         server_version: base::etcd::LINE,
-        serves_v2: config.enable_v2,
-        drops_v2: config.drops_v2_data,
+        enable_v2: config.enable_v2,
+        drops_v2_data: config.drops_v2_data,
         ..StoreOptions::default()
     }
 }

@@ -51,9 +51,9 @@ fn try_then_run(call: &Call, command: fn(&Call, Arc<dyn Disk>) -> Outcome<String
     print(spinner("Converting the directory", || command(call, Arc::new(Real)))?.as_bytes())
 }
 
-/// Opens the data directory on `disk` as a starting member would. With `serves_v2`, the v2 keys
+/// Opens the data directory on `disk` as a starting member would. With `enable_v2`, the v2 keys
 /// left by an older etcd are imported instead of rejected.
-fn open(call: &Call, disk: &Arc<dyn Disk>, role: Role, serves_v2: bool) -> Outcome<Opened> {
+fn open(call: &Call, disk: &Arc<dyn Disk>, role: Role, enable_v2: bool) -> Outcome<Opened> {
     let dir = data_dir(call.values.text("data-dir"), call.values.text("wal-dir"));
     check_exists(dir.root())?;
     check_exists(dir.wal())?;
@@ -61,7 +61,7 @@ fn open(call: &Call, disk: &Arc<dyn Disk>, role: Role, serves_v2: bool) -> Outco
         member: identity.member,
         quota_bytes: None,
         server_version: VERSION_MAX,
-        serves_v2,
+        enable_v2,
         ..StoreOptions::default()
     };
     let open = || bootstrap::open(disk, &dir, &FileOptions::default(), store, START, role);

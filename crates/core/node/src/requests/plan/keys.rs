@@ -160,7 +160,7 @@ impl Request for TxnRequest {
     }
 
     fn check(&self, standing: &Standing<'_>) -> Result<(), Rejected> {
-        check_txn(self, standing.txn_ops_max)
+        check_txn(self, standing.max_txn_ops)
     }
 
     fn way(&self) -> Way {

@@ -80,7 +80,7 @@ pub struct Standing<'a> {
     /// The replicated state.
     pub store: &'a Shared,
     /// The value of `--max-txn-ops`.
-    pub txn_ops_max: usize,
+    pub max_txn_ops: usize,
 }
 
 /// A request of the API, as it was received.

@@ -86,7 +86,7 @@ fn back_up(fixture: &Fixture, last: u64) -> (String, TimelineId) {
         base_bytes_per_interval: u64::MAX,
         retention: None,
         verify_interval: None,
-        learners_max: 1,
+        max_learners: 1,
     };
     let setup = Setup { settings, disk: Arc::new(Real), dir, clock: leader.clone(), seed: 1 };
     let backup = Arc::new(Backup::new(setup));
