@@ -1,4 +1,4 @@
-//! The table of side files: the files that Quorate adds to etcd's data directory. etcd ignores them.
+//! The table of side files, which Quorate adds to etcd's data directory. etcd ignores them.
 //!
 //! *Invariants.* Only the table can make a [`SideFile`], so the tools know every file that a member
 //! writes.

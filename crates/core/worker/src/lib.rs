@@ -14,7 +14,7 @@
 //! order of effects, and [`ApplyWorker`] the order of what follows an applied entry.
 //!
 //! *Invariants.* A member must start after a crash at any moment, with all that it has promised.
-//! `invariants.rs` checks the first three; the crash tests check the next two on images of the disk.
+//! `invariants.rs` checks the first three; the crash tests check the next two on disk images.
 //! 1. A receipt calls a write durable only after a sync, which covers all earlier writes too.
 //! 2. `commit index <= last entry of the log`, and `index of the database <= last entry of the
 //!    log`. A start refuses a directory that breaks either.

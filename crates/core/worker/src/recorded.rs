@@ -1,5 +1,5 @@
-//! Reads what a data directory records without its database: the log, and the snapshot file at which
-//! the log begins. The start and `preflight` both use it.
+//! Reads what a data directory records without its database: the log, and the snapshot file at
+//! which the log begins. The start and `preflight` both use it.
 //!
 //! ```text
 //!  .snap ─► v2 store ─┬─► members_at: the members, after the log's changes up to an index
