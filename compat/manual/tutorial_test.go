@@ -37,7 +37,7 @@ func TestTutorialPrintsWhatItShows(t *testing.T) {
 }
 
 // accidents replaces what differs between two runs: findings about a busy machine, IDs, times, the backup's progress,
-// which member has which role, etcd's patch release, and the widths of the table's columns.
+// which member has which role, the release, and the widths of the table's columns.
 var accidents = []struct {
 	pattern *regexp.Regexp
 	with    string
@@ -45,10 +45,10 @@ var accidents = []struct {
 	{regexp.MustCompile(`(?m)^.* \[(recent-.*|disk-slow|leader-changes)\]\n(  .*\n)*\n|^~ marks .*\n`), ""},
 	{regexp.MustCompile(`\b[0-9a-f]{12,}\b|timeline \S+`), "ID"},
 	{regexp.MustCompile(`~?[0-9.]+ (ms|s|minutes)\b( ago)?|\bnow\b`), "TIME"},
-	{regexp.MustCompile(`\(revision \d+\)\. (Verified TIME|Never verified)`), "PROGRESS"},
+	{regexp.MustCompile(`\(revision \d+\)\. (Verified TIME, up to revision \d+|Never verified)`), "PROGRESS"},
 	{regexp.MustCompile(`(│ +|: )[abc] `), "${1}NAME "},
 	{regexp.MustCompile(`127\.0\.0\.1:\d+`), "ADDRESS"},
-	{regexp.MustCompile(`( 3\.\d+)\.\w+ │`), "$1 │"},
+	{regexp.MustCompile(`Quorate \S+ │`), "Quorate │"},
 	{regexp.MustCompile(`─+`), "─"},
 	{regexp.MustCompile(` +`), " "},
 }

@@ -66,6 +66,17 @@ func doctorExpiringCA(d *doctorCase) {
 	}
 }
 
+// doctorReplacedCA stops between the steps that replace a CA.
+func doctorReplacedCA(d *doctorCase) {
+	d.prepare(1)
+	d.cert("init m1=127.0.0.1")
+	d.startWithCert()
+	d.awaitHealth()
+	d.cert("add-ca")
+	d.finds("old-ca", "warning", "still in use on m1")
+	d.cert("renew")
+}
+
 // doctorCommonName uses the files of `quorate cert` with authentication on. The tools work with a common name, and the
 // JSON API and the gRPC proxy without one.
 func doctorCommonName(d *doctorCase) {

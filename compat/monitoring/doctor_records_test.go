@@ -33,7 +33,8 @@ func doctorMovedMember(d *doctorCase) {
 	d.prepare(3)
 	url := fixture.LocalURL("http", harness.FreePort())
 	d.restart(d.start(), "--listen-peer-urls="+url, "--initial-advertise-peer-urls="+url)
-	d.follow(d.finds("peer-url", "warning", "m3", "--peer-urls "+url))
+	d.finds("peer-url", "warning", "m3", "--peer-urls "+url)
+	d.cures("peer-url")
 }
 
 // doctorUnusablePeerCertificate renews the certificate wrongly, which does not affect the open connections.
@@ -192,5 +193,5 @@ func doctorUnconfirmedAlarm(d *doctorCase) {
 		all[0].Remedy[0].Commands[0] += " || true"
 		return strings.Contains(d.follow(all[0]), "No voter's data differs")
 	})
-	d.follow(d.finds("corrupt", "No voter's data differs"))
+	d.cures("corrupt")
 }

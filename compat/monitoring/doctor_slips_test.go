@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -31,6 +32,36 @@ func (d *doctorCase) paste(text string) {
 	for line := range strings.Lines(strings.ReplaceAll(text, "&&\n", "&&")) {
 		_ = d.command("bash", "-c", line).Run()
 	}
+}
+
+// cures runs only the commands that doctor prints without --details, for at most three rounds, until it reports none of
+// these kinds.
+func (d *doctorCase) cures(kinds ...string) {
+	d.t.Helper()
+	incident := regexp.MustCompile(`(?m)^\S.* \[(` + strings.Join(kinds, "|") + `)\]\n(  .*\n)*`)
+	commands, numbers := regexp.MustCompile(`(?m)^ +[^# ].*$`), regexp.MustCompile(`\d+`)
+	text := d.printed("["+kinds[0]+"]", "doctor")
+	for range 3 {
+		paragraph := incident.FindString(text)
+		verdict := text[strings.LastIndex(text, "\n\n"):]
+		if shown := strings.ReplaceAll(paragraph+verdict, fixture.OwnTools(d.t).Ours, "quorate"); len(shown) > 1000 {
+			d.t.Errorf("the incident takes %d characters:\n%s", len(shown), shown)
+		}
+		step := strings.Join(commands.FindAllString(paragraph, -1), "\n")
+		if step == "" {
+			d.t.Fatalf("doctor prints no command:\n%s", text)
+		}
+		d.follow(finding[string]{Remedy: []remedyStep[string]{{Commands: []string{step}}}})
+		expect.Eventually(d.t, "the step has an effect", func() bool {
+			text = d.printed("", "doctor")
+			next := strings.Join(commands.FindAllString(incident.FindString(text), -1), "\n")
+			return numbers.ReplaceAllString(next, "") != numbers.ReplaceAllString(step, "")
+		})
+		if !incident.MatchString(text) {
+			return
+		}
+	}
+	d.t.Fatalf("three rounds have not cured the incident:\n%s", text)
 }
 
 // files lists files of the directory in which the commands run.

@@ -82,6 +82,37 @@ func doctorNoSpace(d *doctorCase) {
 	fixture.MustPut(d.t, d.Client(), "after", "1")
 }
 
+// doctorFullOfHistory rewrites one key until the cluster rejects that.
+func doctorFullOfHistory(d *doctorCase) {
+	d.prepare(3, "--quota-backend-bytes=2000000")
+	d.start()
+	d.fill("/hoard/", 1, 30_000)
+	d.printed(`"/hoard/0"`, "doctor")
+	d.cures("no-space", "quota")
+	fixture.MustPut(d.t, d.Client(), "after", "1")
+}
+
+// doctorFullOfKeys must not be told to give up its history before it has deleted keys.
+func doctorFullOfKeys(d *doctorCase) {
+	d.prepare(1, "--quota-backend-bytes=2000000")
+	d.start()
+	client, value := d.Client(), strings.Repeat("x", 30_000)
+	for i := 0; ; i++ {
+		if _, err := client.Put(d.t.Context(), fmt.Sprint("/large/", i), value); err != nil {
+			break
+		}
+	}
+	if text := d.printed("The current keys fill it", "doctor"); strings.Contains(text, "compaction") {
+		d.t.Errorf("doctor advises a compaction:\n%s", text)
+	}
+	if out := d.follow(finding[string]{Remedy: d.finds("no-space").Remedy[:1]}); !strings.Contains(out, "/") {
+		d.t.Errorf("the command lists no keys: %s", out)
+	}
+	expect.Succeeds(d.t)(client.Delete(d.t.Context(), "/large/", clientv3.WithPrefix()))
+	d.cures("no-space", "quota")
+	fixture.MustPut(d.t, client, "after", "1")
+}
+
 // doctorFullLearner has an etcd learner, whose file would raise the alarm again.
 func doctorFullLearner(d *doctorCase) {
 	d.prepare(1, "--quota-backend-bytes=2000000")
@@ -110,7 +141,8 @@ func doctorQuota(d *doctorCase) {
 	for range 115 {
 		fixture.MustPut(d.t, client, "/small/key", value)
 	}
-	d.follow(d.allFind("compaction", "never been compacted"))
+	d.allFind("compaction", "never been compacted")
+	d.cures("compaction", "fragmented")
 	d.awaitHealth()
 	for i := 0; expect.ResultOf(d.Members[0].Status())(d.t).DbSizeInUse < 6_450_000; i++ {
 		fixture.MustPut(d.t, client, fmt.Sprint("/large/", i), value)
@@ -119,7 +151,7 @@ func doctorQuota(d *doctorCase) {
 	}
 	d.allFind("quota", `"/large/"`)
 	expect.Succeeds(d.t)(client.Delete(d.t.Context(), "/large/", clientv3.WithPrefix()))
-	d.follow(d.finds("quota"))
+	d.cures("quota", "fragmented")
 }
 
 func doctorSlowWatcher(d *doctorCase) {
@@ -187,7 +219,8 @@ func doctorCorruptAlarm(d *doctorCase) {
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: d.MustID(m), Alarm: pb.AlarmType_CORRUPT}
 	maintenance := pb.NewMaintenanceClient(d.ClientOf(d.Members[0]).ActiveConnection())
 	expect.Succeeds(d.t)(maintenance.Alarm(d.t.Context(), alarm))
-	d.follow(d.finds("corrupt", "No voter's data differs"))
+	d.finds("corrupt", "No voter's data differs")
+	d.cures("corrupt")
 	d.awaitHealth()
 	// Now no hash can show that the member is intact.
 	m.Kill()
@@ -202,7 +235,7 @@ func doctorBackupOutage(d *doctorCase) {
 	store := fixture.WriteFile(d.t, filepath.Join(d.t.TempDir(), "store"), "not a directory")
 	d.prepare(1, "--backup-to=file://"+store+"/backup")
 	d.start()
-	d.allFind("backup-failing")
+	d.allFind("backup-failing", "ot a directory")
 	d.must(os.Remove(store))
 }
 

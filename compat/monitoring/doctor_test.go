@@ -41,6 +41,9 @@ func TestDoctor(t *testing.T) {
 	}{
 		{"backup-behind", ours, false, doctorLateBackup}, // first, because it waits for a minute
 		{"secured", both, true, doctorSecured},
+		{"history", both, true, doctorFullOfHistory},
+		{"live-keys", both, true, doctorFullOfKeys},
+		{"replaced-ca", ours, true, doctorReplacedCA},
 		{"unreachable", both, true, doctorLostMember},
 		{"peer-url", both, true, doctorMovedMember},
 		{"peer-certificate", both, true, doctorUnusablePeerCertificate},

@@ -336,6 +336,28 @@ func TestDoctorRecallsAClientOfALearner(t *testing.T) {
 	})
 }
 
+// TestOnlyARefusedChangeIsTrouble sends what the console tries with any login, and then a compaction.
+func TestOnlyARefusedChangeIsTrouble(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepareQuietly(1)
+	m := d.start()
+	expect.Succeeds(t)(d.Client().UserAdd(t.Context(), "bob", "pw"))
+	fixture.EnableRoot(t, d.Cluster, "pw")
+	refuses := func(args ...string) {
+		if d.command(fixture.OwnTools(t).Ours, append([]string{"ctl", "--endpoints", m.Endpoint()}, args...)...).Run() == nil {
+			t.Errorf("%v succeeds", args)
+		}
+	}
+	refuses("get", "key")
+	refuses("--user=bob:pw", "user", "list")
+	refuses("--user=bob:pw", "doctor")
+	d.flags = append(d.flags, "--user=root:pw")
+	d.hasNoRecentTrouble()
+	refuses("--user=bob:pw", "compaction", "1")
+	d.printed("refused a compaction", "doctor")
+}
+
 // TestOnlyRootReadsRecentTrouble makes a member log a user name that would be a command for a shell or a terminal.
 func TestOnlyRootReadsRecentTrouble(t *testing.T) {
 	harness.Parallel(t)

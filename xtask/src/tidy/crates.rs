@@ -171,7 +171,10 @@ const ARROWS: [(&str, &[&str]); 44] = [
     ),
     (
         "backup-command",
-        &["base", "proto", "storage", "store", "backup", "logging", "explore", "cli", "utl", "ctl"],
+        &[
+            "base", "proto", "storage", "store", "backup", "logging", "rpc", "explore", "cli",
+            "utl", "ctl",
+        ],
     ),
     (
         "bench",

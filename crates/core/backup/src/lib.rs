@@ -34,7 +34,7 @@ mod write;
 
 pub use bucket::{Bucket, BucketError, Cause, Object};
 pub use memory::MemoryBucket;
-pub use name::{Base, Hash, Position, Segment, Setback, TimelineId, WRITERS};
+pub use name::{Base, Hash, Position, Segment, Setback, TimelineId, Verification, WRITERS};
 pub use node::start::archive as history;
 pub use read::{
     Archive, Candidates, OnProgress, Progress, RestoreError, Restored, Scratch, Target, Verified,

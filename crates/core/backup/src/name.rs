@@ -274,18 +274,33 @@ impl Setback {
 pub(crate) enum Note {
     /// At this time, a restore needed the base at this index and the log after it.
     Restoring { base: LogIndex, time_ms: u64 },
-    /// A verification succeeded.
-    Verified { time_ms: u64 },
+    /// A verification succeeded, and compared a hash of this revision. 0 if it is not recorded.
+    Verified { time_ms: u64, revision: i64 },
     /// A verification found damage.
     Failed { time_ms: u64 },
 }
 
+/// The result of a verification. A later one is greater.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Verification {
+    /// When it ended, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// False if it found damage.
+    pub is_intact: bool,
+    /// The newest revision whose hash was compared, or 0 if that is unknown.
+    pub revision: i64,
+}
+
 impl Note {
-    /// When the verification ended and whether it succeeded, if the note is about one.
-    pub(crate) const fn verification(self) -> Option<(u64, bool)> {
+    /// The verification that the note is about, if any.
+    pub(crate) const fn verification(self) -> Option<Verification> {
         match self {
-            Self::Verified { time_ms } => Some((time_ms, true)),
-            Self::Failed { time_ms } => Some((time_ms, false)),
+            Self::Verified { time_ms, revision } => {
+                Some(Verification { time_ms, is_intact: true, revision })
+            }
+            Self::Failed { time_ms } => {
+                Some(Verification { time_ms, is_intact: false, revision: 0 })
+            }
             Self::Restoring { .. } => None,
         }
     }
@@ -294,7 +309,10 @@ impl Note {
         let notes = timeline.notes();
         match self {
             Self::Restoring { base, time_ms } => format!("{notes}/restoring-{base}-t{time_ms}"),
-            Self::Verified { time_ms } => format!("{notes}/verified-t{time_ms}"),
+            Self::Verified { time_ms, revision: 0 } => format!("{notes}/verified-t{time_ms}"),
+            Self::Verified { time_ms, revision } => {
+                format!("{notes}/verified-t{time_ms}-r{revision}")
+            }
             Self::Failed { time_ms } => format!("{notes}/failed-t{time_ms}"),
         }
     }
@@ -304,7 +322,12 @@ impl Note {
             (Some(["restoring", base, time]), _) => {
                 Self::Restoring { base: log_index(base)?, time_ms: tagged('t', time)? }
             }
-            (_, Some(["verified", time])) => Self::Verified { time_ms: tagged('t', time)? },
+            (Some(["verified", time, revision]), _) => {
+                Self::Verified { time_ms: tagged('t', time)?, revision: tagged('r', revision)? }
+            }
+            (_, Some(["verified", time])) => {
+                Self::Verified { time_ms: tagged('t', time)?, revision: 0 }
+            }
             (_, Some(["failed", time])) => Self::Failed { time_ms: tagged('t', time)? },
             _ => return None,
         };

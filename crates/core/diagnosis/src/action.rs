@@ -27,6 +27,8 @@ pub(crate) enum Action<'a> {
     /// Saves to a new file, whose name begins with this text.
     Save(String),
     Compact(i64, DiscardPermit),
+    /// Waits for a running compaction to end. It asks for revision 1, which has no history.
+    AwaitCompaction,
     Remove(&'a Member, DiscardPermit),
 }
 
@@ -52,7 +54,7 @@ impl Action<'_> {
             Self::UpdatePeerUrls(..) => "member update",
             Self::Add(_) => "member add",
             Self::Save(_) => "snapshot save",
-            Self::Compact(..) => "compaction",
+            Self::Compact(..) | Self::AwaitCompaction => "compaction",
             Self::Remove(..) => "member remove",
         }
     }
@@ -75,14 +77,23 @@ impl Action<'_> {
                 format!(" \"$(mktemp -u {}.XXXXXX)\" --consistency s", shell_word(name))
             }
             Self::Compact(revision, _) => format!(" --physical --if-needed {revision}"),
+            Self::AwaitCompaction => " --physical --if-needed 1".to_owned(),
         }
     }
 
     /// The command for one member.
     pub(crate) fn on(self, cluster: &Summary, member: &Observed) -> Command {
-        // The caller's own endpoint certainly reaches a single member.
-        let advertised = member.member().client_ur_ls.first().filter(|_| cluster.members.len() > 1);
-        let endpoint = member.endpoint.as_ref().or(advertised).cloned().unwrap_or_default();
+        self.on_each(cluster, &[member])
+    }
+
+    /// The command for several members, if it goes to all its endpoints in turn.
+    pub(crate) fn on_each(self, cluster: &Summary, members: &[&Observed]) -> Command {
+        let endpoints = members.iter().filter_map(|it| {
+            // The caller's own endpoint certainly reaches a single member.
+            let advertised = it.member().client_ur_ls.first().filter(|_| cluster.members.len() > 1);
+            it.endpoint.as_ref().or(advertised).cloned()
+        });
+        let endpoint = Vec::from_iter(endpoints).join(",");
         Command(RemedyCommand { endpoint, ..self.for_caller().0 })
     }
 
@@ -98,7 +109,10 @@ impl Action<'_> {
 
     /// The command for the caller's own endpoints.
     pub(crate) fn for_caller(self) -> Command {
-        let is_long = matches!(self, Self::Defragment | Self::Save(_) | Self::Compact(..));
+        let is_long = matches!(
+            self,
+            Self::Defragment | Self::Save(_) | Self::Compact(..) | Self::AwaitCompaction
+        );
         Command(RemedyCommand {
             arguments: format!("{}{}", self.verb(), self.operands()),
             endpoint: String::new(),

@@ -36,6 +36,8 @@ pub(crate) struct Reported {
     lag: Duration,
     /// When the last successful verification ended, as the time since the Unix epoch.
     verified: Option<Duration>,
+    /// The newest revision whose hash that verification compared.
+    verified_revision: Option<u64>,
     /// When the last failed verification ended.
     verification_failed: Option<Duration>,
     /// `None` unless the member verifies regularly.
@@ -53,11 +55,12 @@ impl Reported {
         let time = |name| seconds(name).filter(|time| !time.is_zero());
         let verified = time("quorate_backup_verified_timestamp_seconds");
         let verification_failed = time("quorate_backup_verification_failed_timestamp_seconds");
-        let revision = page.number("quorate_backup_restorable_revision");
+        let revision = |name| page.number(name).filter(|it| *it > 0.0).map(|it| it as u64);
         Some(Self {
             is_uploading: page.number("quorate_backup_is_uploading")? > 0.0,
             timeline: page.label("quorate_backup_timeline", "timeline").map(str::to_owned),
-            revision: revision.filter(|it| *it > 0.0).map(|it| it as u64),
+            revision: revision("quorate_backup_restorable_revision"),
+            verified_revision: revision("quorate_backup_verified_revision"),
             lag: seconds("quorate_backup_lag_seconds")?,
             verified,
             verification_failed,
@@ -76,6 +79,7 @@ impl Reported {
             restorable_revision: self.revision.unwrap_or_default() as i64,
             failing: self.failing,
             verified_at: seconds(self.verified),
+            verified_revision: self.verified_revision.unwrap_or_default() as i64,
             verification_failed_at: seconds(self.verification_failed),
         }
     }
@@ -131,6 +135,11 @@ impl Backup {
     fn verification_age(&self, source: &Reported) -> Option<Duration> {
         let verified = self.sharing(source).filter_map(|it| it.verified).max()?;
         (!self.is_damaged(source)).then(|| self.now.saturating_sub(verified))
+    }
+
+    fn verified_revision(&self, source: &Reported) -> Option<u64> {
+        let last = self.sharing(source).max_by_key(|it| (it.verified, it.verified_revision))?;
+        last.verified_revision.filter(|_| !self.is_damaged(source))
     }
 
     /// Whether every timeline has been verified.
@@ -192,7 +201,11 @@ impl Backup {
                 }
             };
             let verified = match self.verification_age(it) {
-                Some(time) => format!("Verified {} ago.", age(time)),
+                Some(time) => {
+                    let reach =
+                        self.verified_revision(it).map(|it| format!(", up to revision {it}"));
+                    format!("Verified {} ago{}.", age(time), reach.unwrap_or_default())
+                }
                 None if self.is_damaged(it) => "The last verification failed.".to_owned(),
                 None => "Never verified.".to_owned(),
             };
@@ -210,6 +223,7 @@ impl Backup {
                 "uploader": it.is_uploading.then(|| format!("{id:x}")),
                 "restorableRevision": self.revision(it),
                 "lagSeconds": it.lag.as_secs_f64(),
+                "verifiedRevision": self.verified_revision(it),
                 "verifiedSecondsAgo": self.verification_age(it).map(|age| age.as_secs()),
             })
         };
@@ -272,13 +286,16 @@ mod tests {
         let earlier_damage = "verification_failed_timestamp_seconds 1.7e+09";
         let members = [
             member(10, &[timeline, "is_uploading 1", "lag_seconds 0.4", "restorable_revision 7"]),
-            member(11, &[timeline, "lag_seconds 900", verified, earlier_damage]),
+            member(
+                11,
+                &[timeline, "lag_seconds 900", verified, "verified_revision 5", earlier_damage],
+            ),
             Observed::default(),
         ];
         expect![[r#"
-            Backup: member a uploads to timeline 00000000000000aa. Restorable up to 0.4 s ago (revision 7). Verified 3 hours ago.
+            Backup: member a uploads to timeline 00000000000000aa. Restorable up to 0.4 s ago (revision 7). Verified 3 hours ago, up to revision 5.
         "#]].assert_eq(&text(&members));
-        expect![[r#"{"problems":[],"timelines":[{"id":"00000000000000aa","lagSeconds":0.4,"restorableRevision":7,"uploader":"a","verifiedSecondsAgo":10800}]}"#]]
+        expect![[r#"{"problems":[],"timelines":[{"id":"00000000000000aa","lagSeconds":0.4,"restorableRevision":7,"uploader":"a","verifiedRevision":5,"verifiedSecondsAgo":10800}]}"#]]
             .assert_eq(&Backup::of(&members, NOW).unwrap().json().to_string());
     }
 

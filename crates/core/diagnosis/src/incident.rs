@@ -48,6 +48,7 @@ fn causes(symptom: &str) -> &'static [&'static str] {
         "unreachable" | "unstarted" => &[EXPIRED, STARVED, LOGGED, LINK],
         GONE => &[EXITED],
         LINK => &[GONE, EXITED, EXPIRED, "peer-url", STALLED, STARVED, PAUSED, PEER_REFUSING, LINK],
+        "backup-behind" | "backup-unverified" => &["backup-failing"],
         PEER_REFUSING => &[EXPIRED],
         PEER_REJECTED => &[EXPIRED, LINK, "unreachable", "unstarted"],
         LOGGED => &[GONE],

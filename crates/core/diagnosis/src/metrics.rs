@@ -36,6 +36,7 @@ const SELECTED: &[&str] = &[
     "process_max_fds",
     "process_open_fds",
     "quorate_backup_",
+    "quorate_build_info",
     "quorate_certificate_expiry_",
     "quorate_data_diverged",
     "quorate_disk_",
@@ -113,11 +114,15 @@ fn is_selected(line: &str) -> bool {
     SELECTED.iter().chain(FAILURES.iter().map(|(name, ..)| name)).any(|name| line.starts_with(name))
 }
 
-/// Failed maintenance calls do not count, because a diagnosis causes some itself.
+/// Maintenance calls and inquiries do not count, because doctor and the console try them with any
+/// login.
 fn is_failed_call(line: &str) -> bool {
     let is_failure = |it: Sample<'_>| {
         FAILED_CALLS.iter().any(|(code, _)| *code == it.label("grpc_code"))
             && it.label("grpc_service") != "etcdserverpb.Maintenance"
+            && !["List", "Get", "Status", "Leases", "TimeToLive"]
+                .iter()
+                .any(|end| it.label("grpc_method").ends_with(end))
     };
     !line.ends_with(" 0") && Sample::parse(line).is_some_and(is_failure)
 }

@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 use base::{Comparison, HashKv, Revision};
 use proto::Rejected;
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{MemberState, NewConnection, Readings};
+use proto::quorate::v1::{MemberState, NewConnection, Readings, UsageEntry};
 
 use crate::metrics::{self, Page, STARTED};
 use crate::text::safe;
-use crate::{NotChecked, Silence, record, settings};
+use crate::{NotChecked, Silence, record, settings, state};
 
 /// Why a check lacks its measurement, with the remedy.
 pub(crate) const NO_METRICS: &str = "/metrics cannot be read; give \"quorate ctl doctor \
@@ -30,6 +30,8 @@ pub struct Observed {
     pub is_silent: bool,
     /// Whether the certificate of the client port may authenticate a client, if one was seen.
     pub has_client_purpose: Option<bool>,
+    /// The name and the key ID of the CA of that certificate, or empty.
+    pub authority: String,
     /// Whether the member was asked to apply a new log entry, and the caller was allowed to ask.
     pub is_tested: bool,
     /// The current member list, which the member has served after applying that entry.
@@ -131,6 +133,10 @@ pub struct Inspection {
     pub unidentified: Vec<String>,
     /// A sentence that names the prefix that takes the most space, or says why that is unknown.
     pub largest_prefix: Option<String>,
+    /// The totals of all keys, as far as the caller may read them. For etcd they are estimated.
+    pub usage: Option<UsageEntry>,
+    /// The names of the CAs in the caller's file that `quorate cert` is replacing.
+    pub replaced_cas: Vec<String>,
     /// The caller's own certificates.
     pub certificates: Vec<Certificate>,
 }
@@ -175,6 +181,16 @@ impl Observed {
     /// False if the member runs etcd, or if its product is unknown.
     pub fn is_quorate(&self) -> bool {
         !self.quorate_version.is_empty()
+    }
+
+    /// The member's product, and its release if that is known. `None` if both are unknown.
+    pub fn product(&self) -> Option<(&'static str, Option<&str>)> {
+        // Only the metrics or a report tell the products apart.
+        let status = self.status.as_ref().filter(|_| self.is_quorate() || self.has_metrics())?;
+        Some(match &*self.quorate_version {
+            "" => ("etcd", Some(&*status.version)),
+            release => ("Quorate", Some(release).filter(|it| *it != state::UNKNOWN_RELEASE)),
+        })
     }
 
     /// Why the member did not answer, or did not confirm a quorum.

@@ -1,11 +1,12 @@
 //! Builds remedies from steps whose preconditions are types.
 //!
 //! ```text
-//!  Remedy ── save ──► Saved ── compact, replace (needs a Majority), restore ──► Remedy
+//!  Remedy ── save ──► Saved ── replace (needs a Majority), restore ──► Remedy
 //! ```
 //!
 //! *Invariants.*
-//! 1. Only [`Saved`] has steps that discard data, and each begins by saving every copy. A step's
+//! 1. Only [`Saved`] has steps that discard a copy of the data, and each begins by saving every
+//!    copy. A compaction keeps every member's keys, and begins by saving one history. A step's
 //!    commands are printed as one `&&` chain, so a failed save ends it.
 //! 2. A member is removed only while the other healthy voters form a quorum, and never if it is
 //!    known to hold more than they do.
@@ -26,6 +27,8 @@ pub(crate) const IN_THE_FILE: &str =
 pub(crate) const JOIN_SETTINGS: &str = "Set \"initial-cluster-state: existing\", and \
     \"initial-cluster\" as \"member add\" has printed it, in its configuration file. If it has \
     none, use the flags or variables of these names.";
+
+const NO_SOURCE: &str = "No voter can serve a snapshot. Start one, and check again.";
 
 /// Steps in the order in which to take them.
 #[derive(Default)]
@@ -113,18 +116,12 @@ impl Remedy {
     /// Saves the data of every endpoint, because the copies may differ unnoticed.
     pub(crate) fn save(self, cluster: &Summary) -> Saved<'_> {
         let all = || cluster.members.iter().chain(&cluster.inspection.strangers);
-        // A learner that is no replica serves no snapshot, and a login needs a leader.
-        let has_access = cluster.require_list().is_ok() || cluster.leader.is_some();
-        let can_save = |it: &&Observed| has_access && it.status.is_some() && it.serves_clients();
-        let sources = Vec::from_iter(all().filter(can_save));
-        let commands = (1..).zip(&sources).map(|(number, it)| {
-            let file = format!("saved-{number}-{:x}-r{}.db", it.id(), it.revision());
-            Action::Save(file).on(cluster, it)
-        });
-        let saves = Vec::from_iter(commands);
+        let sources = Vec::from_iter(all().filter(|it| can_save(cluster, it)));
+        let saves =
+            Vec::from_iter((1..).zip(&sources).map(|(number, it)| save(cluster, number, it)));
         let mut text = "Save the data, and continue only if that succeeds.".to_owned();
         text.extend(sources.iter().map(|it| format!(" {}", holdings(it))));
-        let others = Vec::from_iter(all().filter(|it| !can_save(it)));
+        let others = Vec::from_iter(all().filter(|it| !can_save(cluster, it)));
         if !others.is_empty() {
             let others = names(&others);
             text += &format!(
@@ -132,6 +129,15 @@ impl Remedy {
             );
         }
         Saved { remedy: self.run(&text, saves.clone()), cluster, saves }
+    }
+
+    /// Adds a step that saves the newest history, and then removes it from all members.
+    pub(crate) fn compact(self, cluster: &Summary) -> Self {
+        let Some((source, save)) = save_newest(cluster) else { return self.step(NO_SOURCE) };
+        let compact = Action::Compact(source.revision(), DiscardPermit(())).on(cluster, source);
+        let text = "Save the data, and remove the history, which then cannot be read or watched. \
+                    Check again.";
+        self.everywhere(cluster, text, [save, compact])
     }
 
     /// Removes a member if it was added and has never run, so that it has no data to save. A
@@ -170,26 +176,13 @@ impl Saved<'_> {
     fn discard(self, text: &str, commands: impl IntoIterator<Item = Command>) -> Remedy {
         let Self { mut remedy, saves, .. } = self;
         if saves.is_empty() {
-            return remedy.step("No voter can serve a snapshot. Start one, and check again.");
+            return remedy.step(NO_SOURCE);
         }
         let text = match remedy.steps.pop_if(|step| !step.commands.is_empty()) {
             Some(saving) => format!("{} {text}", saving.text),
             None => text.to_owned(),
         };
         remedy.run(&text, saves.into_iter().chain(commands))
-    }
-
-    /// Removes the history, and waits for that on each of `members`.
-    pub(crate) fn compact(self, members: &[&Observed]) -> Remedy {
-        let cluster = self.cluster;
-        let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
-        let compact = || Action::Compact(revision, DiscardPermit(()));
-        let mut commands = Vec::from_iter(members.iter().map(|it| compact().on(cluster, it)));
-        if commands.is_empty() {
-            commands.push(compact().anywhere(cluster));
-        }
-        let text = "Remove the history. Earlier revisions can then no longer be read or watched.";
-        self.discard(text, commands)
     }
 
     /// Replaces the spare member of `majority` with an empty one.
@@ -222,6 +215,24 @@ impl Saved<'_> {
         );
         Self { remedy: remedy.everywhere(cluster, &text, []), cluster, saves }
     }
+}
+
+/// A learner that is no replica serves no snapshot, and a login needs a leader.
+fn can_save(cluster: &Summary, member: &Observed) -> bool {
+    let has_access = cluster.require_list().is_ok() || cluster.leader.is_some();
+    has_access && member.status.is_some() && member.serves_clients()
+}
+
+fn save(cluster: &Summary, number: usize, member: &Observed) -> Command {
+    Action::Save(format!("saved-{number}-{:x}-r{}.db", member.id(), member.revision()))
+        .on(cluster, member)
+}
+
+/// The member with the newest data, and the command that saves it.
+pub(crate) fn save_newest(cluster: &Summary) -> Option<(&Observed, Command)> {
+    let sources = cluster.members.iter().filter(|it| can_save(cluster, it));
+    let source = sources.max_by_key(|it| (it.has_leader(), it.revision()))?;
+    Some((source, save(cluster, 1, source)))
 }
 
 /// The transfer of leadership, if `from` has it.

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use proto::quorate::v1::{ClockOffset, MemberState, Readings, Trouble};
+use proto::quorate::v1::{ClockOffset, LoggedLine, MemberState, Readings, Trouble};
 
 use crate::backup::Reported;
 use crate::metrics::{self, Page};
@@ -18,7 +18,8 @@ pub(crate) const UNKNOWN_RELEASE: &str = "unknown";
 pub fn of(readings: Readings) -> MemberState {
     let metrics = metrics::select(&readings.metrics);
     let page = Page(&metrics);
-    let release = metrics.contains("\nquorate_").then_some(UNKNOWN_RELEASE);
+    let release = page.label("quorate_build_info", "version");
+    let release = release.or(metrics.contains("\nquorate_").then_some(UNKNOWN_RELEASE));
     MemberState {
         status: metrics::status(page),
         is_reachable: true,
@@ -71,6 +72,11 @@ pub fn withhold_trouble(state: &mut MemberState, reason: &str) {
 /// The record of recent trouble, unless it is missing or withheld.
 pub fn trouble(state: &MemberState) -> Option<&Trouble> {
     state.readings.as_ref()?.trouble.as_ref().filter(|it| it.withheld.is_empty())
+}
+
+/// The value of a field of a line in that record.
+pub(crate) fn field<'a>(line: &'a LoggedLine, name: &str) -> Option<&'a str> {
+    line.fields.iter().find(|it| it.name == name).map(|it| it.value.as_str())
 }
 
 /// Bounds a server's clock by the `Date` header of its response. `sent` and `received` are the

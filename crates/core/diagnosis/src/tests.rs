@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{Diagnosis, OverviewResponse, Readings};
+use proto::quorate::v1::{Diagnosis, OverviewResponse, Readings, UsageEntry};
 
 use crate::{
     Contents, Inspection, Observed, Observer, PeerCertificate, PeerPort, Recheck, Silence, Summary,
@@ -257,20 +257,40 @@ fn a_step_for_all_members_names_those_that_were_not_examined() {
 }
 
 #[test]
-fn the_history_is_given_up_only_after_other_remedies() {
-    let save = "snapshot save";
-    let quorate = "quorate_disk_stalled_seconds 0";
-    for (in_use, product, first) in [
-        (10, "", &["defrag"][..]),
-        (80, "", &["du", save, save, save, "compaction --physical"]),
-        (85, quorate, &["defrag", "du", save]),
+fn the_first_step_removes_what_fills_the_database() {
+    const HISTORY: &str = "snapshot compaction";
+    let (etcd, quorate) = ("", "quorate_disk_stalled_seconds 0");
+    // The bytes of the keys and of the history, and the old rows, as far as they are measured.
+    for (product, in_use, revisions, usage, expected) in [
+        (etcd, 1_000, 700, None, "defrag alarm"),
+        (etcd, 9_000, 700, None, HISTORY),
+        (etcd, 9_000, 7, None, "du"),
+        (etcd, 7_000, 7, None, "compaction defrag alarm"),
+        (etcd, 9_000, 7, Some((10, 100, 0, 0)), HISTORY),
+        (etcd, 9_000, 0, Some((10, 100, 0, 0)), "compaction defrag alarm"),
+        (quorate, 9_000, 7, Some((10, 100, 8_000, 7)), HISTORY),
+        (quorate, 9_000, 700, Some((10, 8_000, 100, 7)), "du"),
+        (quorate, 9_000, 700, Some((10, 3_000, 100, 7)), "defrag alarm"),
+        (quorate, 9_000, 7, Some((1, 100, 0, 0)), "du"),
     ] {
         let samples = format!(
-            "etcd_mvcc_db_total_size_in_bytes 90\netcd_debugging_mvcc_current_revision 7\n\
-             etcd_mvcc_db_total_size_in_use_in_bytes {in_use}\n{product}"
+            "etcd_mvcc_db_total_size_in_bytes 9900\netcd_server_quota_backend_bytes 10000\n\
+             etcd_mvcc_db_total_size_in_use_in_bytes {in_use}\netcd_debugging_mvcc_keys_total 10\n\
+             etcd_debugging_mvcc_current_revision {revisions}\n{product}\n\
+             etcd_debugging_server_alarms{{alarm_type=\"NOSPACE\",server_id=\"1\"}} 1"
         );
-        let all = verbs(&with_third(member(3, &samples), Inspection::default()));
-        assert_eq!(all[..first.len()], *first);
+        let usage = usage.map(|(keys, live_bytes, history_bytes, history_revisions)| UsageEntry {
+            keys,
+            live_bytes,
+            history_bytes,
+            history_revisions,
+            ..UsageEntry::default()
+        });
+        let inspection = Inspection { usage, ..Inspection::default() };
+        let found = diagnose(&Summary::of(vec![member(1, &samples)], inspection, NOW));
+        let first = found.findings[0].remedy[0].commands.iter();
+        let verbs = Vec::from_iter(first.filter_map(|it| it.arguments.split(' ').next()));
+        assert_eq!(verbs.join(" "), expected, "{samples}");
     }
 }
 
@@ -292,12 +312,12 @@ fn freeing_space_begins_with_the_member_list() {
 
 #[test]
 fn commands_go_only_to_an_examined_endpoint() {
-    let samples = "etcd_mvcc_db_total_size_in_bytes 90\netcd_mvcc_db_total_size_in_use_in_bytes 80";
+    let samples = "etcd_mvcc_db_total_size_in_bytes 90\netcd_mvcc_db_total_size_in_use_in_bytes 85";
     let full = member(1, samples);
     let members = vec![Observed { endpoint: Some("tunnel".into()), ..full }];
     let found = diagnose(&Summary::of(members, Inspection::default(), NOW));
     let commands = found.findings[0].remedy.iter().flat_map(|it| &it.commands);
-    assert_eq!(Vec::from_iter(commands.map(|it| &*it.endpoint)), ["tunnel"; 4]);
+    assert_eq!(Vec::from_iter(commands.map(|it| &*it.endpoint)), ["tunnel"; 5]);
 }
 
 #[test]
@@ -305,7 +325,9 @@ fn a_member_that_its_peers_reach_is_not_replaced() {
     let hidden = silent("connection refused");
     let found = with_third(hidden, Inspection::default());
     assert_eq!((&*found.title, &*found.findings[0].kind), ("Degraded", "unreachable"));
-    assert!(found.findings[0].remedy.iter().all(|step| step.commands.is_empty()));
+    let [step] = &found.findings[0].remedy[..] else { panic!("{found:?}") };
+    assert!(found.findings[0].summary.ends_with("its peers hear it."));
+    assert!(step.commands.is_empty() && !step.text.contains("Start it"));
 }
 
 #[test]
@@ -368,6 +390,16 @@ fn different_cas_are_only_advice() {
         }
     }));
     assert!(found.contains("a on m1, m2; b on m3") && !found.contains("warning"), "{found}");
+}
+
+#[test]
+fn only_the_members_of_a_replaced_ca_are_named() {
+    let issued =
+        |(id, authority): (u64, &str)| Observed { authority: authority.into(), ..member(id, "") };
+    let members = [(1, "CN=old (key 1)"), (2, "CN=older (key 2)"), (3, "CN=old")].map(issued);
+    let inspection = Inspection { replaced_cas: vec!["CN=old".into()], ..Inspection::default() };
+    let found = diagnose(&Summary::of(members.into(), inspection, NOW)).findings;
+    assert!(found[0].summary.ends_with("still in use on m1, m3."), "{found:?}");
 }
 
 #[test]

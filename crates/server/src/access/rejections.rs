@@ -66,17 +66,18 @@ const V2_DENIED: Cause = Cause::new(
 );
 pub(crate) const DENIED: Cause =
     Cause::new("request refused", "", "grant the permission to one of the user's roles");
-pub(crate) const NAMELESS: Cause = Cause::new(
+const NAMELESS: Cause = Cause::new(
     "request refused",
     "",
     "log in, or present a certificate that names a user; docs/tasks/security.md has the rules for \
      names and URIs",
 );
-pub(crate) const ROOT_ONLY: Cause = Cause::new(
-    "request refused",
+const ROOT_ONLY: Cause =
+    Cause::new("request refused", "", "use a login with the role root if this call is needed");
+const NO_COMPACTION: Cause = Cause::new(
+    "refused a compaction, so the history keeps growing",
     "",
-    "use a login with the role root if this call is needed; doctor and the console try such calls \
-     with any login, and go on without them",
+    "give this client's user the role root, which Kubernetes' API server needs too",
 );
 pub(crate) const COMPACTED: Cause = Cause::new(
     "rejected a read or a watch at a compacted revision",
@@ -172,6 +173,29 @@ pub(crate) const OLD_GATEWAY: Cause = Cause::new(
 );
 pub(crate) const NO_CONSOLE: Cause = Cause::new(DISABLED, "--enable-console", ENABLE).routine();
 pub(crate) const NO_PROFILES: Cause = Cause::new(DISABLED, "--enable-pprof", ENABLE).routine();
+
+/// The cause of a missing permission. It is routine for a caller that has yet to log in, and for
+/// the inquiries that doctor and the console try with any login.
+pub(crate) fn of_denial(method: Method, user: &str, is_root_only: bool) -> Cause {
+    use Method as M;
+    let cause = if is_root_only { ROOT_ONLY } else { DENIED };
+    match method {
+        M::Compact => NO_COMPACTION,
+        _ if user.is_empty() => NAMELESS.routine(),
+        M::Status
+        | M::HashKv
+        | M::Alarm
+        | M::MemberList
+        | M::AuthStatus
+        | M::UserList
+        | M::UserGet
+        | M::RoleList
+        | M::RoleGet
+        | M::LeaseLeases
+        | M::LeaseTimeToLive => cause.routine(),
+        _ => cause,
+    }
+}
 
 /// The cause of an error that a client gets, unless it lies in the data, or is logged where it
 /// arises. The texts that are matched are part of the protocol.

@@ -41,9 +41,33 @@ pub(crate) fn receive(member: &Member, from: MemberId, error: &[u8]) {
     {
         return;
     }
+    let text = logging::truncate(&String::from_utf8_lossy(error), ERROR_BYTES_MAX);
+    let (error, remedy) = split(&text);
     logging::warn("a peer has exited because of an error")
         .text("remote-peer-id", &from)
-        .field("error", &logging::truncate(&String::from_utf8_lossy(error), ERROR_BYTES_MAX))
-        .field("remedy", "remove the cause on the machine of that peer, and start it again")
+        .field("error", error)
+        .field("remedy", &format!("on the machine of that peer, {remedy}"))
         .emit();
+}
+
+/// The cause and the remedy in an error. Only the peer knows whether it is safe to start it again.
+fn split(error: &str) -> (&str, &str) {
+    error.split_once("; ").unwrap_or((error, "remove the cause, and start it again"))
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::datadir::DataDir;
+
+    use super::*;
+
+    #[test]
+    fn the_remedy_of_the_peer_is_passed_on_whole() {
+        let (dir, committed) = (DataDir::new("/var/lib/quorate/default"), base::LogIndex(1 << 40));
+        let error = worker::bootstrap::StartError::Contradicted { dir, committed }.to_string();
+        let (cause, remedy) = split(&error);
+        assert!(error.len() <= ERROR_BYTES_MAX && cause.contains("contradicts"), "{error}");
+        assert!(remedy.starts_with("keep this directory") && remedy.contains("utl rescue"));
+        assert_eq!(split("No space left").1, "remove the cause, and start it again");
+    }
 }

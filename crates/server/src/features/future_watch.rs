@@ -16,6 +16,10 @@ use crate::state::core::Core;
 /// The number of watches that may wait for a read index. Further ones are not checked.
 const CHECKS_MAX: usize = 16;
 
+/// A gRPC proxy watches from just below `i64::MAX`, only to learn when the leader is lost. No
+/// cluster comes near that revision.
+const NEVER_REACHED: i64 = i64::MAX - (1 << 16);
+
 const WARNING: &str = "a client watches from a revision that the cluster has not reached";
 const CAUSE: &str = "the cluster was probably restored without a revision bump; the client misses \
                      all changes before its start revision";
@@ -46,7 +50,7 @@ impl FutureWatches {
         let start = create.start_revision;
         // A client that has seen every change watches from the next revision.
         let seen = start.saturating_sub(1);
-        if seen <= core.store.revision().get() {
+        if seen <= core.store.revision().get() || start >= NEVER_REACHED {
             return;
         }
         let Ok(slot) = Arc::clone(&self.checks).try_acquire_owned() else { return };
@@ -83,6 +87,11 @@ mod tests {
             let create = WatchCreateRequest { start_revision: 100, ..<_>::default() };
             let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
             let checks = &api.future_watches.checks;
+            let of_proxy = WatchCreateRequest { start_revision: i64::MAX - 2, ..<_>::default() };
+            let of_proxy =
+                WatchRequest { request_union: Some(RequestUnion::CreateRequest(of_proxy)) };
+            api.future_watches.check(&api.core, &of_proxy, &net::RemoteAddress::Unix);
+            assert_eq!(Arc::strong_count(checks), 1);
             for _round in 0..2 {
                 (0..=CHECKS_MAX).for_each(|_| {
                     api.future_watches.check(&api.core, &request, &net::RemoteAddress::Unix)

@@ -144,6 +144,9 @@ impl Api {
         let help = "Time for which the oldest expired lease has waited for its revocation.";
         let backlog = core.store.lessor().backlog(core.now());
         page.gauge("quorate_lease_expiry_backlog_seconds", help, backlog.as_secs_f64());
+        let (help, labels) =
+            ("The release of Quorate, as a label.", [("version", env!("CARGO_PKG_VERSION"))]);
+        page.sample("quorate_build_info", help, Kind::Gauge, &labels, 1.0);
         let help = "1 if the member runs with --restore-from, otherwise 0.";
         page.gauge("quorate_restore_flag_set", help, f64::from(core.options.has_restore_flag));
         let help = "1 if the member runs with --replica, otherwise 0.";

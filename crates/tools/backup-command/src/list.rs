@@ -91,6 +91,8 @@ struct Objects {
 struct Verification {
     time: String,
     ok: bool,
+    /// The newest revision whose hash was compared, if that is known.
+    revision: Option<i64>,
 }
 
 impl Span {
@@ -157,7 +159,11 @@ impl Summary {
             segments: Objects::of(
                 segments.iter().map(|it| (it.object.size, it.parts.is_encrypted)),
             ),
-            verification: verification.map(|(at, ok)| Verification { time: format_time(at), ok }),
+            verification: verification.map(|it| Verification {
+                time: format_time(it.time_ms),
+                ok: it.is_intact,
+                revision: Some(it.revision).filter(|it| *it > 0),
+            }),
         })
     }
 
@@ -196,7 +202,10 @@ impl Summary {
         };
         let verified = match &self.verification {
             None => "never".to_owned(),
-            Some(Verification { time, ok: true }) => time.clone(),
+            Some(Verification { time, revision: Some(revision), .. }) => {
+                format!("{time}, up to revision {revision}")
+            }
+            Some(Verification { time, ok: true, .. }) => time.clone(),
             Some(Verification { time, .. }) => {
                 format!("FAILED at {time}; \"verify --all\" shows why")
             }

@@ -1,24 +1,34 @@
 //! `backup verify`: restores into a scratch directory, and compares the result with the hashes that
-//! the cluster has recorded.
+//! the cluster has recorded, or has now.
 //!
 //! *Invariants.*
 //! 1. The command succeeds only if it has found no problem and has compared a hash.
 //! 2. The note for the cluster is about everything that the command has checked.
-//! 3. With `-w json`, a verification that cannot be carried out also prints a report.
+//! 3. A difference from the cluster at `--endpoints` is not noted, because it may be another one.
+//! 4. With `-w json`, a verification that cannot be carried out also prints a report.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::{Duration, Instant};
 
-use backup::{Archive, Base, Gap, Range, RestoreError, Scratch, Timeline, TimelineId, Verified};
+use backup::{
+    Archive, Base, Gap, Hash, Listed, Object, Range, RestoreError, Scratch, Timeline, TimelineId,
+    Verified,
+};
+use base::Revision;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
-use cli::flag::{Flag, Values};
-use cli::output::{self, SIMPLE_OR_JSON, wants_json};
+use cli::flag::Flag;
+use cli::output::{self, wants_json};
+use ctl::Requester;
+use proto::etcdserverpb::HashKvRequest;
 use serde::Serialize;
 use storage::disk::Real;
 use utl::backup_source::{SCRATCH_DIR, ScratchDir, Source, format_time, with_progress};
 
 use crate::text::printable;
+
+/// The source of a hash that was not recorded, in place of the name of an object.
+const RUNNING: &str = "the cluster at --endpoints";
 
 /// How long the command waits for the hash of a new base, and how often it looks for it.
 const HASH_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -31,16 +41,21 @@ pub(crate) static VERIFY: Command = Command {
 Restore the newest base and the log after it into a scratch directory, and compare the result with
 the HashKV that the cluster recorded. The result is noted at the location, for \"list\" and for
 the members' metrics. The exit code is 1 if the backup is damaged or incomplete, or cannot be
-checked.",
+checked.
+
+The cluster records a hash only now and then. With --endpoints, the newest state in the backup is
+compared with the running cluster too, which needs the role root. The connection flags and the
+ETCDCTL_* variables are then those of etcdctl.",
     example: "\
 {tool} verify --backup-from s3://bucket/prod --identity key.txt
-{tool} verify --backup-from s3://bucket/prod --identity key.txt --all -w json",
+{tool} verify --backup-from s3://bucket/prod --identity key.txt --all -w json
+{tool} verify --backup-from s3://bucket/prod --endpoints 10.0.0.1:2379 --command-timeout 5m",
     flags: &[
         Flag::bool("all", "Verify every base of the timeline with its log, and report every gap"),
         SCRATCH_DIR,
-        SIMPLE_OR_JSON,
     ],
-    run: Some(|call| Box::pin(async { run(call) })),
+    inherited: ctl::GLOBAL_FLAGS,
+    run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
@@ -53,6 +68,8 @@ struct Report {
     latest_ok: bool,
     /// Whether the result was noted at the location.
     recorded: bool,
+    /// The newest revision whose hash was compared.
+    compared_revision: Option<i64>,
     verified: Vec<Checked>,
     problems: Vec<String>,
     /// Whether a problem is in the backup itself, unlike a wrong key.
@@ -68,7 +85,7 @@ struct Checked {
     time: String,
     revision: i64,
     index: u64,
-    /// The newest recorded hash that was compared.
+    /// The newest hash that was compared.
     compared: Option<Compared>,
 }
 
@@ -78,12 +95,11 @@ struct Compared {
     hash: u32,
 }
 
-fn run(call: &Call) -> Outcome {
+async fn run(call: &mut Call) -> Outcome {
     crate::no_arguments(call)?;
-    let values = &call.values;
-    let is_json = wants_json(values)?;
+    let is_json = wants_json(&call.values)?;
     let mut report = Report::default();
-    let outcome = verify(values, &mut report);
+    let outcome = verify(call, &mut report).await;
     if let Err(failure) = &outcome {
         report.problems.push(failure.reason().to_owned());
     }
@@ -115,8 +131,31 @@ fn wait_for_hash(archive: &Archive, mut timeline: Timeline) -> Result<Timeline, 
     Ok(timeline)
 }
 
+/// Asks for the hash of the newest revision in `timeline`, before a compaction can remove that.
+async fn ask(cluster: &Requester, timeline: &Timeline) -> Outcome<Listed<Hash>> {
+    let revision = timeline.last_revision();
+    let request = HashKvRequest { revision: revision.get() };
+    let answer = cluster.read(&rpc::maintenance::HASH_KV, &request).await.map_err(|error| {
+        fail(format!(
+            "{RUNNING} gives no hash of revision {revision}, where the backup ends: {error}"
+        ))
+    })?;
+    let compacted = Revision(answer.compact_revision.max(0));
+    Ok(Listed {
+        parts: Hash { revision, compacted, hash: answer.hash, time_ms: 0 },
+        object: Object { name: RUNNING.to_owned(), size: 0, modified_ms: 0 },
+    })
+}
+
 /// Fills in `report`, and returns the timeline. Fails if the verification cannot be carried out.
-fn verify(values: &Values, report: &mut Report) -> Outcome<TimelineId> {
+async fn verify(call: &mut Call, report: &mut Report) -> Outcome<TimelineId> {
+    let mut cluster = None;
+    if call.values.changed("endpoints") {
+        // The ETCDCTL_* variables set exactly the flags in this list.
+        call.inherited = ctl::GLOBAL_FLAGS.iter().collect();
+        cluster = Some(Requester::connect(call, usize::from(u16::MAX)).await?);
+    }
+    let values = &call.values;
     let directory = ScratchDir::create(values)?;
     let mut source = Source::open(values)?;
     source.default_to_current()?;
@@ -125,9 +164,13 @@ fn verify(values: &Values, report: &mut Report) -> Outcome<TimelineId> {
     let listed = &wait_for_hash(archive, listed.clone()).map_err(fail)?;
     // A member uploads a hash after the log that it covers, but a listing is not atomic. Only a
     // second listing is certain to have that log.
-    let timeline = match listed.check_end(listed) {
+    let mut timeline = match listed.check_end(listed) {
         Ok(()) => listed.clone(),
         Err(_) => archive.timeline(listed.id).map_err(fail)?,
+    };
+    let running = match &cluster {
+        Some(cluster) => Some(ask(cluster, &timeline).await?),
+        None => None,
     };
     let scratch = Scratch { disk: &Real, path: &directory.file() };
     if values.bool("all") {
@@ -135,9 +178,21 @@ fn verify(values: &Values, report: &mut Report) -> Outcome<TimelineId> {
     }
     let earlier_problems = report.problems.len();
     let newest = timeline.bases.len().saturating_sub(1);
+    timeline.hashes.extend(running.clone());
     match verify_base(archive, &timeline, newest, scratch) {
+        Ok(Verified { hash, .. }) if running.is_some_and(|it| hash != Some(it.parts)) => {
+            return Err(fail(format!(
+                "{RUNNING} has compacted since the end of the backup; try again"
+            )));
+        }
         Ok(Verified { hash: None, .. }) => report.add(&RestoreError::NoHash(timeline.id)),
-        Ok(verified) => report.verified.push(Checked::of(&verified)),
+        Ok(verified) => {
+            report.compared_revision = verified.hash.map(|it| it.revision.get());
+            report.verified.push(Checked::of(&verified));
+        }
+        Err(error) if error.to_string().contains(RUNNING) => {
+            report.problems.push(error.to_string())
+        }
         Err(error) if error.is_damage() => report.add(&error),
         Err(error) if archive.is_withheld(timeline.id, &error) => {
             report.add(&error);
@@ -152,7 +207,11 @@ fn verify(values: &Values, report: &mut Report) -> Outcome<TimelineId> {
     report.latest_ok = report.problems.len() == earlier_problems;
     report.ok = report.problems.is_empty();
     if report.ok || report.is_damaged {
-        report.recorded = record(archive, timeline.id, report.ok);
+        report.recorded = record(
+            archive,
+            timeline.id,
+            report.compared_revision.filter(|_| report.ok).map(Revision),
+        );
     }
     Ok(timeline.id)
 }
@@ -168,9 +227,9 @@ fn verify_base(
 }
 
 /// Tells the cluster the result. Returns false after a warning if that is not possible.
-fn record(archive: &Archive, id: TimelineId, is_intact: bool) -> bool {
+fn record(archive: &Archive, id: TimelineId, compared: Option<Revision>) -> bool {
     let recorded = match archive.excluded.is_empty() {
-        true => archive.record_verification(id, is_intact).map_err(|error| error.to_string()),
+        true => archive.record_verification(id, compared).map_err(|error| error.to_string()),
         false => Err("--exclude may hide a part of the timeline".to_owned()),
     };
     if let Err(reason) = &recorded {
@@ -261,10 +320,7 @@ impl Display for Report {
             writeln!(f, "  and the log up to {time} (revision {revision}, log index {index}).")?;
             match compared {
                 Some(Compared { revision, hash }) => {
-                    writeln!(
-                        f,
-                        "  HashKV at revision {revision} is {hash}, as the cluster recorded."
-                    )
+                    writeln!(f, "  HashKV at revision {revision} is {hash}, as in the cluster.")
                 }
                 None => writeln!(f, "  The checksums match; no HashKV was recorded for this part."),
             }?;
@@ -272,8 +328,17 @@ impl Display for Report {
         for problem in &self.problems {
             writeln!(f, "Problem: {}", printable(problem.as_bytes()))?;
         }
-        if let Some(timeline) = self.timeline.filter(|_| self.ok) {
-            writeln!(f, "Timeline {timeline} is verified.")?;
+        if let Some((timeline, compared)) =
+            self.timeline.zip(self.compared_revision).filter(|_| self.ok)
+        {
+            writeln!(f, "Timeline {timeline} is verified up to revision {compared}.")?;
+            if self.verified.last().is_some_and(|it| it.revision > compared) {
+                writeln!(
+                    f,
+                    "Later revisions have passed only their checksums; add --endpoints to \
+                     compare them."
+                )?;
+            }
         }
         Ok(())
     }

@@ -195,8 +195,11 @@ impl Archive {
         })
     }
 
-    /// When the last verification of a timeline ended, and whether it succeeded.
-    pub fn last_verification(&self, id: TimelineId) -> Result<Option<(u64, bool)>, RestoreError> {
+    /// The result of the last verification of a timeline.
+    pub fn last_verification(
+        &self,
+        id: TimelineId,
+    ) -> Result<Option<crate::Verification>, RestoreError> {
         let notes = self.bucket.list(&id.notes())?;
         let results = notes.iter().filter_map(|it| Note::parse(id, &it.name)?.verification());
         Ok(results.max())

@@ -37,15 +37,15 @@ impl Archive {
     ) -> Result<Verified, RestoreError> {
         let newest = timeline.bases.len().saturating_sub(1);
         let result = self.verify_base(timeline, newest, scratch, progress);
-        let is_intact = match &result {
+        let compared = match &result {
             Ok(Verified { hash: None, .. }) => return Err(RestoreError::NoHash(timeline.id)),
-            Ok(_) => true,
-            Err(error) if error.is_damage() => false,
+            Ok(Verified { hash: Some(hash), .. }) => Some(hash.revision),
+            Err(error) if error.is_damage() => None,
             Err(_) => return result,
         };
         // A result that rests on a part of the objects says nothing about the timeline.
         if self.excluded.is_empty() {
-            let _unrecorded = self.record_verification(timeline.id, is_intact);
+            let _unrecorded = self.record_verification(timeline.id, compared);
         }
         result
     }
@@ -71,21 +71,26 @@ impl Archive {
         is_delivered
     }
 
-    /// Leaves the note from which the cluster learns the result of a verification.
-    /// The last result must have the highest time, so notes from the future are deleted, or else
-    /// outbid.
-    pub fn record_verification(&self, id: TimelineId, is_intact: bool) -> Result<(), BucketError> {
+    /// Leaves the note from which the cluster learns the result of a verification: the newest
+    /// revision that it has compared, or `None` for damage. The last result must have the highest
+    /// time, so notes from the future are deleted, or else outbid.
+    pub fn record_verification(
+        &self,
+        id: TimelineId,
+        compared: Option<Revision>,
+    ) -> Result<(), BucketError> {
         let (notes, mut time_ms) = (self.bucket.list(&id.notes())?, self.clock.unix_ms());
         let results = notes
             .into_iter()
-            .filter_map(|it| Some((Note::parse(id, &it.name)?.verification()?.0, it.name)));
+            .filter_map(|it| Some((Note::parse(id, &it.name)?.verification()?.time_ms, it.name)));
         let (times, names): (Vec<_>, Vec<_>) = results.filter(|it| it.0 >= time_ms).unzip();
         if let Some(highest) = times.into_iter().max()
             && self.bucket.delete(&names).is_err()
         {
             time_ms = highest.saturating_add(1);
         }
-        let note = if is_intact { Note::Verified { time_ms } } else { Note::Failed { time_ms } };
+        let note = compared
+            .map_or(Note::Failed { time_ms }, |it| Note::Verified { time_ms, revision: it.get() });
         self.bucket.put(&note.name(id), Bytes::new())
     }
 

@@ -54,7 +54,10 @@ fn assert_failure(site: &Site, mut member: Member, bucket: Arc<dyn Bucket>, is_d
     let (id, status) = (member.timeline(), member.backup.status());
     assert_eq!(status.failing, [Activity::Verify]);
     assert_eq!(status.verification_failed_ms > status.verified_ms, is_damage);
-    assert_eq!(matches!(site.archive.last_verification(id), Ok(Some((_, false)))), is_damage);
+    assert_eq!(
+        site.archive.last_verification(id).is_ok_and(|it| it.is_some_and(|it| !it.is_intact)),
+        is_damage
+    );
     for _ in 0..5 {
         member.work();
         verifier.turn();

@@ -46,6 +46,8 @@ pub struct Report {
     pub restorable: Option<Restorable>,
     /// When the last successful verification ended, in milliseconds since the Unix epoch, or 0.
     pub verified_ms: u64,
+    /// The newest revision whose hash that verification compared, or 0 if that is unknown.
+    pub verified_revision: i64,
     /// When the last verification that found damage ended, or 0.
     pub verification_failed_ms: u64,
 }

@@ -87,6 +87,8 @@ pub struct Status {
     pub lag: Duration,
     /// When the last successful verification ended, in milliseconds since the Unix epoch, or 0.
     pub verified_ms: u64,
+    /// The newest revision whose hash that verification compared, or 0 if that is unknown.
+    pub verified_revision: i64,
     /// When the last verification that found damage ended, or 0.
     pub verification_failed_ms: u64,
     /// The activities whose last attempt failed.
@@ -130,7 +132,7 @@ pub(super) struct State {
     pub(super) upkeep_failed: Moment,
     /// The number of the stream for which the upkeep worker's last turn has left nothing to do.
     pub(super) maintained: Option<u64>,
-    /// The last argument of [`Backup::learn_verifications`].
+    /// The last times given to [`Backup::learn_verifications`].
     noted_ms: (u64, u64),
     pub(super) is_verifier: bool,
     /// Whether another member has the duty to upload.
@@ -200,7 +202,7 @@ impl Backup {
 
     /// Takes over the times of the last successful and the last failed verification from the notes
     /// in the store. Unchanged notes are ignored, because this member may have verified since.
-    pub(super) fn learn_verifications(&self, times_ms: (u64, u64)) {
+    pub(super) fn learn_verifications(&self, times_ms: (u64, u64), revision: i64) {
         let state = &mut *self.state.lock();
         if times_ms != (0, 0) && std::mem::replace(&mut state.noted_ms, times_ms) != times_ms {
             let was_damaged = state.status.verification_failed_ms > state.status.verified_ms;
@@ -209,6 +211,7 @@ impl Backup {
                 state.failures.remove(&Activity::Verify);
             }
             (state.status.verified_ms, state.status.verification_failed_ms) = times_ms;
+            state.status.verified_revision = revision;
         }
     }
 
@@ -262,6 +265,7 @@ impl Backup {
             timeline: state.status.timeline,
             restorable: state.status.restorable,
             verified_ms: state.status.verified_ms,
+            verified_revision: state.status.verified_revision,
             verification_failed_ms: state.status.verification_failed_ms,
         }
     }

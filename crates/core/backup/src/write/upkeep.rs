@@ -337,8 +337,10 @@ impl Upkeep {
     /// Updates the status, and notes whether the last verification has found damage.
     fn note_verifications(&mut self, notes: &[Note]) {
         let results = || notes.iter().filter_map(|note| note.verification());
-        let last = |is_intact| results().filter(|it| it.1 == is_intact).max().map_or(0, |it| it.0);
-        self.backup.learn_verifications((last(true), last(false)));
+        let last =
+            |is_intact| results().filter(|it| it.is_intact == is_intact).max().unwrap_or_default();
+        self.backup
+            .learn_verifications((last(true).time_ms, last(false).time_ms), last(true).revision);
         let status = &self.backup.state.lock().status;
         self.damage_ms = Some(status.verification_failed_ms).filter(|it| *it > status.verified_ms);
     }

@@ -218,7 +218,7 @@ impl Uploader {
         self.record = Some(record);
         let status = &mut self.backup.state.lock().status;
         (status.timeline, status.restorable) = (Some(timeline), None);
-        (status.verified_ms, status.verification_failed_ms) = (0, 0);
+        (status.verified_ms, status.verified_revision, status.verification_failed_ms) = (0, 0, 0);
         Ok(())
     }
 
@@ -272,7 +272,10 @@ impl Uploader {
         }
         if let Some(report) = uploading {
             self.backup.set_restorable(report.restorable);
-            self.backup.learn_verifications((report.verified_ms, report.verification_failed_ms));
+            self.backup.learn_verifications(
+                (report.verified_ms, report.verification_failed_ms),
+                report.verified_revision,
+            );
         }
         Ok(())
     }

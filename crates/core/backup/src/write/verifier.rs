@@ -107,7 +107,7 @@ impl Verifier {
         let is_withheld = result.as_ref().is_err_and(|it| self.archive.is_withheld(id, it));
         // `Archive::verify` has recorded all other damage.
         if is_withheld || matches!(result, Err(RestoreError::EndMissing { .. })) {
-            let _unrecorded = self.archive.record_verification(id, false);
+            let _unrecorded = self.archive.record_verification(id, None);
         }
         let lacks_hash = matches!(result, Err(RestoreError::NoHash(_)));
         let lacked_hash = std::mem::replace(&mut self.lacked_hash, lacks_hash);
@@ -117,6 +117,7 @@ impl Verifier {
         match result {
             Ok(verified) => {
                 state.status.verified_ms = now_ms;
+                state.status.verified_revision = verified.hash.map_or(0, |it| it.revision.get());
                 state.status.verification_failed_ms =
                     state.status.verification_failed_ms.min(before);
                 drop(state);

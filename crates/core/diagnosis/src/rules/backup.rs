@@ -2,8 +2,10 @@
 
 use crate::backup::{Backup, Problem};
 use crate::check::Severity::{Critical, Warning};
-use crate::check::{NotChecked, Outcome, Severity, fail, pass_if_all};
-use crate::remedy::{IN_THE_FILE, Remedy};
+use crate::check::{NotChecked, Outcome, Severity, Verdict, fail, group, pass_if_all};
+use crate::remedy::{IN_THE_FILE, Remedy, save_newest};
+use crate::state::{self, field};
+use crate::text::{names, printable};
 use crate::{Observed, Summary};
 
 const VERIFY: &str = "Run \"quorate backup verify --backup-from URL\" with the URL in --backup-to. \
@@ -36,12 +38,32 @@ fn check(
 pub(super) fn uploads(cluster: &Summary) -> Outcome {
     let is_behind = !texts(&backup(cluster)?, Problem::Behind).is_empty();
     let remedy = Remedy::new(
-        "Make the store in --backup-to reachable and writable. The members' logs have the cause, \
-         and the backup then catches up by itself. If only deletions fail, raise \
-         --backup-retention above the store's retention policy.",
+        "Remove the cause that the error names, and the backup catches up by itself. If only \
+         deletions fail, raise --backup-retention above the store's retention policy.",
     );
     let severity = if is_behind { Critical } else { Warning };
-    check(cluster, Problem::Failing, (severity, "backup-failing"), remedy)
+    let mut outcome = check(cluster, Problem::Failing, (severity, "backup-failing"), remedy);
+    if let Ok(Verdict::Failed(problem)) = &mut outcome {
+        let errors = group(cluster.members.iter().flat_map(errors));
+        let errors =
+            errors.iter().map(|(error, all)| format!("{}: {}.", names(all), printable(error)));
+        problem.evidence.splice(..0, errors);
+        problem.cause = problem.evidence[0].clone();
+    }
+    outcome
+}
+
+/// The last error of each activity that fails on this member, from its record of trouble.
+fn errors(member: &Observed) -> Vec<(&str, &Observed)> {
+    let lines = state::trouble(member).map_or(&[][..], |it| &it.lines);
+    let error = |activity: String| {
+        let failures = lines.iter().filter(|it| {
+            it.message == "backup: failed" && field(it, "activity") == Some(&activity)
+        });
+        let last = failures.min_by_key(|it| it.last_age_ms).and_then(|it| field(it, "error"));
+        (last.unwrap_or("only its log has the error, or doctor with the role root"), member)
+    };
+    member.metrics().labels("quorate_backup_failing", "activity").into_iter().map(error).collect()
 }
 
 pub(super) fn lag(cluster: &Summary) -> Outcome {
@@ -55,7 +77,9 @@ pub(super) fn lag(cluster: &Summary) -> Outcome {
 pub(super) fn verified(cluster: &Summary) -> Outcome {
     let backup = backup(cluster)?;
     if !texts(&backup, Problem::Damaged).is_empty() {
-        let remedy = Remedy::default().save(cluster).done().step(VERIFY);
+        let save = save_newest(cluster).map(|(_, command)| command);
+        let remedy =
+            Remedy::default().run(&format!("Save a snapshot with this command. {VERIFY}"), save);
         return check(cluster, Problem::Damaged, (Critical, "backup-damaged"), remedy);
     }
     // Verification is optional, so only an overdue one is a problem.

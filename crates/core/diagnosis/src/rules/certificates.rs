@@ -7,7 +7,7 @@ use crate::check::Severity::{Critical, Warning};
 use crate::check::{NotChecked, Outcome, Severity, fail, pass_if_all};
 use crate::metrics::Sample;
 use crate::remedy::Remedy;
-use crate::text::{age, safe};
+use crate::text::{age, names, safe};
 use crate::{Certificate, Observed, Summary};
 
 const EXPIRY: &str = "quorate_certificate_expiry_timestamp_seconds";
@@ -43,9 +43,19 @@ fn files(member: &Observed) -> Result<(), NotChecked> {
     )))
 }
 
-/// The metrics do not say whether an old CA is still in use, so this is only a warning.
+/// Only handshakes show who still uses an old CA, and they do not show the clients.
 pub(super) fn old_authorities(cluster: &Summary) -> Outcome {
-    let mut evidence = Vec::new();
+    let is_replaced = |authority: &str| {
+        let name = authority.split(" (key ").next();
+        cluster.inspection.replaced_cas.iter().any(|old| Some(old.as_str()) == name)
+    };
+    let users = cluster.select(&|it| {
+        let mut peer = it.peer_port.iter().flat_map(|port| &port.certificate);
+        is_replaced(&it.authority) || peer.any(|certificate| is_replaced(&certificate.authority))
+    });
+    let mut evidence = Vec::from_iter(
+        users.iter().map(|it| format!("{} presents a certificate of the old CA.", it.name())),
+    );
     for member in &cluster.members {
         for old in loaded(member, cluster.now).0 {
             let left = old.expires_at.saturating_sub(cluster.now.as_secs().cast_signed());
@@ -55,8 +65,12 @@ pub(super) fn old_authorities(cluster: &Summary) -> Outcome {
     if evidence.is_empty() {
         return pass_if_all(cluster, files);
     }
-    let summary = "An expired or expiring CA is still listed beside a newer one.";
-    let step = "Renew any certificates that still depend on it. Then remove it from the file, with \
+    let summary = match names(&users).as_str() {
+        "" => "An expired or expiring CA is still listed beside a newer one.".to_owned(),
+        users => format!("The CA is being replaced, and the old one is still in use on {users}."),
+    };
+    let step = "Renew the certificates that depend on it with \"quorate cert renew\", and copy them \
+                to their members and clients. Only then remove it from the files, with \
                 \"quorate cert remove-old-ca\" or an editor.";
     fail(Warning, "old-ca", summary, evidence, Remedy::default().everywhere(cluster, step, []))
 }

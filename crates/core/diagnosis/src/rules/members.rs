@@ -33,7 +33,7 @@ pub(super) fn quorum(cluster: &Summary) -> Outcome {
         0 => return Err("no voter answers".into()),
     };
     let (quorum, voters) = (cluster.quorum(), cluster.voters);
-    let (mut evidence, mut remedy) = (Vec::new(), Remedy::default());
+    let mut evidence = Vec::new();
     if cluster.require_list().is_ok() {
         evidence.push(format!("Writes need {quorum} of {voters} voters. Answering: {answering}."));
     }
@@ -47,11 +47,11 @@ pub(super) fn quorum(cluster: &Summary) -> Outcome {
                     and then the disks.";
         return fail(Critical, "no-quorum", summary, evidence, Remedy::new(step));
     }
+    let mut step = "Start or reconnect a majority of the voters.".to_owned();
     if cluster.require_list().is_err() || voters - answering >= quorum {
-        remedy =
-            remedy.step("Check from another member's machine too: only this side may be cut off.");
+        step += " Check from another member's machine too: only this side may be cut off.";
     }
-    remedy = remedy.step("Start or reconnect a majority of the voters.");
+    let mut remedy = Remedy::new(&step);
     if cluster.members.iter().any(Observed::is_replica) {
         remedy = remedy.step(
             "If the replicas are a standby site and the voters' site is lost, stop here: follow \
@@ -84,6 +84,15 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
         _ => return Ok(Passed),
     }
     let (name, silence) = (member.name(), member.silence());
+    let is_down = matches!(silence, Some(Silence::Refused | Silence::NoRoute | Silence::NoAddress));
+    // A connection that has broken may still count as open for some seconds.
+    let has_failed = |peer: &Observed| {
+        member.new_connections.get(&peer.id()).is_some_and(|it| !it.error.is_empty())
+    };
+    let hearing = cluster.select(&|it| is_connected(it.metrics(), member) && !has_failed(it));
+    if is_down && !hearing.is_empty() {
+        return out_of_reach(member, &hearing);
+    }
     let problem = match silence {
         _ if member.is_reachable => "does not report its state",
         Some(Silence::Waiting) if !cluster.has_quorum => "is probably waiting for a quorum",
@@ -94,7 +103,6 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
     let (meaning, step) = silence.map(|it| it.explain(is_peer_port)).unzip();
     let mut evidence = vec![safe(member.error().unwrap_or("It did not answer."))];
     evidence.extend(meaning.map(str::to_owned));
-    let is_down = matches!(silence, Some(Silence::Refused | Silence::NoRoute | Silence::NoAddress));
     let url = evidence[0].split_once(": ").map(|it| it.0).filter(|it| !it.contains(' '));
     // Any other error says more than its meaning does.
     let cause = match (url, meaning) {
@@ -123,6 +131,20 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
     let found =
         Problem::new(Warning, "unreachable", format!("{name} {problem}."), evidence, remedy);
     Problem { cause, topic: if is_down { GONE } else { found.topic }, ..found }.into()
+}
+
+fn out_of_reach(member: &Observed, hearing: &[&Observed]) -> Outcome {
+    let summary = format!("{} is unreachable from here, but its peers hear it.", member.name());
+    let evidence =
+        format!("{}. It has a peer connection to {}.", safe(&member.error), names(hearing));
+    let step = match member.has_failed_on_peer_port() {
+        true => "Check the route and the firewall between this member and its peer URL.",
+        false => {
+            "Add an address that leads to it to --endpoints, or check from another machine. If \
+             clients fail too, correct its --advertise-client-urls or --listen-client-urls."
+        }
+    };
+    fail(Warning, "unreachable", summary, [evidence], Remedy::new(step))
 }
 
 /// Whether another member reports another history at a peer URL of `member`.
@@ -267,12 +289,11 @@ pub(super) fn leader_changes(cluster: &Summary) -> Outcome {
         return pass_if_all(cluster, frequent);
     }
     let step = format!(
-        "Otherwise look for slow disks, lost packets and a lack of CPU time. If you cannot remove \
-         the cause, restart one member at a time with a higher --election-timeout. {IN_THE_FILE}"
+        "Unless planned restarts or transfers were the cause, look for slow disks, lost packets \
+         and a lack of CPU time. If you cannot remove the cause, restart one member at a time \
+         with a higher --election-timeout. {IN_THE_FILE}"
     );
-    let remedy =
-        Remedy::new("If planned restarts or transfers were the cause, wait: the finding expires.")
-            .everywhere(cluster, &step, []);
+    let remedy = Remedy::default().everywhere(cluster, &step, []);
     fail(Warning, "leader-changes", "The leader changes often.", evidence, remedy)
 }
 

@@ -26,12 +26,18 @@ pub(super) fn files(cluster: &Summary) -> Outcome {
     let summary =
         format!("Files that {} would need to start again are unusable.", names(&affected));
     let describe = |it: &&Observed| Some(format!("{}: {}", it.name(), safe(&obstacles(it).ok()?)));
-    let remedy = Remedy::new("Stop no member yet: a running process may have the only copy.");
-    let remedy = remedy.save(cluster).restore(
-        "Put back certificates, keys and permissions, but no data files. While the others form a \
-         quorum, replace a member with unusable data files (see docs/tasks/membership.md). \
-         Otherwise stop the clients, save again, and restore that snapshot.",
-    ).done();
+    let remedy = Remedy::new(
+        "Stop no member yet: a running process may have the only copy. Put back certificates, keys \
+         and permissions, but no data files.",
+    );
+    let remedy = remedy
+        .save(cluster)
+        .restore(
+            "While the others form a quorum, replace a member with unusable data files (see \
+         docs/tasks/membership.md). Otherwise stop the clients, save again, and restore that \
+         snapshot.",
+        )
+        .done();
     fail(Critical, "next-start", summary, affected.iter().filter_map(describe), remedy)
 }
 

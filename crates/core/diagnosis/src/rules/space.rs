@@ -23,6 +23,52 @@ const COMPACTION_SECONDS_MAX: f64 = 86_400.0;
 /// A smaller file is worth a defragmentation only if it takes much of the quota.
 const FRAGMENTED_BYTES_MIN: i64 = 100 << 20;
 
+/// What a stored row takes beside its key and its value.
+const ROW_BYTES: i64 = 33;
+
+/// What has brought a database near its quota.
+#[derive(Clone, Copy, PartialEq)]
+enum Filler {
+    History,
+    /// Free or partly empty pages.
+    Gaps,
+    Keys,
+}
+
+impl Filler {
+    fn of(cluster: &Summary, member: &Observed) -> Self {
+        let used = member.status.as_ref().map_or(0, |it| it.db_size_in_use);
+        let stored = member.revision().saturating_sub(member.compact_revision().unwrap_or(0));
+        let keys = key_count(member).unwrap_or(0);
+        let with_rows =
+            |bytes: i64, rows: i64| bytes.saturating_add(rows.saturating_mul(ROW_BYTES));
+        // A caller may be allowed to see only some of the keys.
+        let usage = cluster.inspection.usage.as_ref().filter(|it| it.keys >= keys - keys / 10);
+        let is_sparse = usage.is_some_and(|it| with_rows(it.live_bytes, it.keys) < used / 2);
+        let has_history = match usage {
+            Some(it) if it.history_revisions > 0 => {
+                with_rows(it.history_bytes, it.history_revisions) > used / 10
+            }
+            // etcd does not show the size of its history, and only doctor measures the keys.
+            _ => stored > keys.saturating_add(1) || (stored > 0 && is_sparse),
+        };
+        match member.quota().unwrap_or(0) as f64 * QUOTA_WARNING {
+            _ if cluster.members.iter().all(fits_after_shrinking) => Self::Gaps,
+            _ if has_history => Self::History,
+            limit if is_sparse || used as f64 <= limit => Self::Gaps,
+            _ => Self::Keys,
+        }
+    }
+
+    fn describe(self) -> &'static str {
+        match self {
+            Self::History => "Old revisions fill it.",
+            Self::Gaps => "Unused space in the file fills it.",
+            Self::Keys => "The current keys fill it.",
+        }
+    }
+}
+
 fn fullest(cluster: &Summary) -> Result<&Observed, NotChecked> {
     let all = cluster.answering().into_iter();
     let fullest = all.max_by(|a, b| a.quota_fraction().total_cmp(&b.quota_fraction()));
@@ -39,40 +85,32 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
     let alarms = alarmed.iter().map(|id| format!("Alarm NOSPACE was raised by member {id:x}."));
     let largest = cluster.inspection.largest_prefix.clone();
     let evidence = alarms.chain([sizes(member), history(member), largest].into_iter().flatten());
+    // After the space has been freed, only the alarm is left.
+    let filler =
+        (fraction > QUOTA_WARNING || member.quota().is_none()).then(|| Filler::of(cluster, member));
     let mut remedy = Remedy::default();
-    // After the space has been freed, the history need not be given up.
-    if fraction > QUOTA_WARNING || member.quota().is_none() {
-        if let Some(quotas) = compare(cluster, |it| it.quota().map(size)) {
-            remedy = remedy.step(&format!(
-                "The lowest --quota-backend-bytes counts, and it is {quotas}. If that is a \
-                 mistake, stop here: raise it, and check again."
-            ));
-        }
-        if !cluster.members.iter().all(fits_after_shrinking) {
-            // A compaction cannot be undone, and frees nothing that live keys take.
-            let text = "Fill the partly empty pages with \"defrag\" on each Quorate member, which \
-                        blocks no requests. If that frees enough, stop here, and check again. Old \
-                        history needs the further steps, which save and compact it.";
-            remedy = pack_pages(cluster, remedy, text);
-            let text = format!(
-                "See which keys take the space. If their current values fill the quota, stop here: \
-                 delete some keys or raise --quota-backend-bytes on all members, and check again. \
-                 {IN_THE_FILE}"
-            );
-            remedy = remedy.run(&text, [Action::ShowUsage.anywhere(cluster)]);
-            let stored = member.revision() - member.compact_revision().unwrap_or(0);
-            if key_count(member).is_some_and(|keys| stored <= keys + 1) {
-                remedy = remedy.last_resort("Continue only if keys were overwritten or deleted.");
-            }
-            remedy = remove_history(cluster, remedy);
-            remedy = pack_pages(cluster, remedy, "Fill the gaps that the compaction has left.");
-        }
-        remedy = shrink_files(cluster, remedy);
+    if let Some(quotas) = compare(cluster, |it| it.quota().map(size)).filter(|_| filler.is_some()) {
+        remedy = remedy.step(&format!(
+            "The lowest --quota-backend-bytes counts, and it is {quotas}. Give all members the \
+             same one, and check again."
+        ));
     }
-    if !alarmed.is_empty() {
-        let text = "Clear the alarm. It returns while any member exceeds its quota.";
-        remedy = remedy.everywhere(cluster, text, [Action::Disarm.anywhere(cluster)]);
+    if filler == Some(Filler::Keys) {
+        let text = format!(
+            "Delete some of the keys that this command lists, or raise --quota-backend-bytes on \
+             all members, and check again. {IN_THE_FILE}"
+        );
+        // A compaction cannot be undone, and frees nothing that live keys take.
+        remedy = remedy.run(&text, [Action::ShowUsage.anywhere(cluster)]);
+        remedy = remedy.last_resort("Continue only if keys were overwritten or deleted.");
     }
+    if matches!(filler, Some(Filler::Keys | Filler::History)) {
+        remedy = remedy.compact(cluster);
+    }
+    let is_large = |it: &Observed| {
+        filler.is_some() && (it.quota().is_none() || it.quota_fraction() > HISTORY_QUOTA_WARNING)
+    };
+    remedy = shrink(cluster, remedy, &is_large, !alarmed.is_empty());
     if member.compact_revision() == Some(0) {
         remedy = compact_regularly(cluster, remedy);
     }
@@ -80,7 +118,12 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
         let step = "To keep history from filling the quota, set --auto-compaction-when-full.";
         remedy = remedy.everywhere(cluster, &format!("{step} {IN_THE_FILE}"), []);
     }
-    let cause = Vec::from_iter([sizes(member), history(member)].into_iter().flatten()).join(" ");
+    let largest = cluster.inspection.usage.as_ref().and(cluster.inspection.largest_prefix.clone());
+    let detail =
+        largest.or(history(member)).filter(|_| filler.is_some_and(|it| it != Filler::Gaps));
+    let found = filler.map_or("It has room again.", Filler::describe).to_owned();
+    let cause =
+        Vec::from_iter([Some(found), detail, sizes(member)].into_iter().flatten()).join(" ");
     if !alarmed.is_empty() {
         let summary = "The database has reached its quota, so the cluster rejects writes.";
         let found = Problem::new(Critical, "no-space", summary, evidence, remedy);
@@ -116,13 +159,13 @@ pub(super) fn compaction(cluster: &Summary) -> Outcome {
     };
     let summary = "The history is not being compacted, so the database keeps growing.";
     let evidence = history(member).into_iter().chain(sizes(member));
-    let remedy = shrink_files(cluster, remove_history(cluster, Remedy::default()));
+    let remedy = shrink(cluster, Remedy::default().compact(cluster), &|it| !it.is_quorate(), false);
     fail(severity, "compaction", summary, evidence, compact_regularly(cluster, remedy))
 }
 
 pub(super) fn fragmentation(cluster: &Summary) -> Outcome {
     require_space(cluster)?;
-    let mut members = etcd_voters(cluster);
+    let mut members = cluster.select(&|it| it.has_leader() && !it.is_quorate() && !it.is_learner());
     members.retain(|member| {
         let is_large = member.quota_used() > FRAGMENTED_BYTES_MIN
             || member.quota_fraction() > HISTORY_QUOTA_WARNING;
@@ -133,26 +176,19 @@ pub(super) fn fragmentation(cluster: &Summary) -> Outcome {
     }
     let summary = "Most of a database file is free space, which etcd counts against its quota.";
     let evidence = members.into_iter().filter_map(sizes);
-    fail(Advice, "fragmented", summary, evidence, shrink_files(cluster, Remedy::default()))
+    fail(
+        Advice,
+        "fragmented",
+        summary,
+        evidence,
+        shrink(cluster, Remedy::default(), &|it| !it.is_quorate(), false),
+    )
 }
 
 /// Whether a defragmentation alone leaves half of the quota free.
 fn fits_after_shrinking(member: &Observed) -> bool {
     let status = member.status.as_ref();
     status.is_none_or(|it| it.db_size_in_use <= member.quota().unwrap_or(it.db_size) / 2)
-}
-
-/// The running etcd voters, with the leader last.
-fn etcd_voters(cluster: &Summary) -> Vec<&Observed> {
-    let mut all = cluster.select(&|it| it.has_leader() && !it.is_quorate() && !it.is_learner());
-    all.sort_by_key(|it| it.is_leader());
-    all
-}
-
-fn remove_history(cluster: &Summary, remedy: Remedy) -> Remedy {
-    // --physical waits only for the member that is asked, and a defragmentation before the end of
-    // a compaction frees too little.
-    remedy.save(cluster).compact(&etcd_voters(cluster))
 }
 
 fn compact_regularly(cluster: &Summary, remedy: Remedy) -> Remedy {
@@ -163,37 +199,46 @@ fn compact_regularly(cluster: &Summary, remedy: Remedy) -> Remedy {
     remedy.everywhere(cluster, &step, [])
 }
 
-/// Only etcd counts the free pages of its file against the quota.
-fn shrink_files(cluster: &Summary, mut remedy: Remedy) -> Remedy {
-    let voters = etcd_voters(cluster);
-    if !voters.is_empty() {
-        let text = "Shrink the files. An etcd member serves no requests while it does that.";
-        let commands = voters.iter().map(|it| Action::Defragment.on(cluster, it));
+/// Defragments the members for which `is_large` holds, the leader last, and then clears the alarm.
+/// etcd counts the free pages of its file against the quota, and Quorate the gaps in used pages.
+fn shrink(
+    cluster: &Summary,
+    mut remedy: Remedy,
+    is_large: &dyn Fn(&Observed) -> bool,
+    disarms: bool,
+) -> Remedy {
+    let large = cluster.select(&|it| it.has_leader() && is_large(it));
+    let (mut members, learners): (Vec<_>, Vec<_>) =
+        large.into_iter().partition(|it| it.serves_clients());
+    members.sort_by_key(|it| it.is_leader());
+    let mut disarm = disarms.then(|| Action::Disarm.anywhere(cluster));
+    if !members.is_empty() {
+        // A defragmentation before the end of a compaction frees too little.
+        let compacting = members.iter().filter(|it| !it.is_quorate() && !fits_after_shrinking(it));
+        let mut commands =
+            Vec::from_iter(compacting.map(|it| Action::AwaitCompaction.on(cluster, it)));
+        commands.push(Action::Defragment.on_each(cluster, &members));
+        commands.extend(disarm.take_if(|_| learners.iter().all(|it| it.is_quorate())));
+        let text = match members.iter().all(|it| it.is_quorate()) {
+            true => {
+                "Close the gaps, which blocks no requests. If that frees too little, delete keys or \
+                 raise --quota-backend-bytes."
+            }
+            false => "Shrink the files. An etcd member serves no requests while it does that.",
+        };
         remedy = remedy.everywhere(cluster, text, commands);
     }
-    for learner in cluster.select(&|it| it.status.is_some() && !it.is_quorate() && it.is_learner())
-    {
+    for learner in learners.iter().filter(|it| !it.is_quorate()) {
         remedy = remedy.step(&format!(
             "The etcd learner {} rejects \"defrag\". Once its log shows that any compaction has \
              finished, stop it, run \"quorate utl defrag --data-dir DIR\" there, and start it.",
             learner.name()
         ));
     }
-    remedy
-}
-
-/// Quorate counts the pages in use against the quota, including the gaps that compactions leave.
-fn pack_pages(cluster: &Summary, remedy: Remedy, text: &str) -> Remedy {
-    let members = cluster.select(&|it| {
-        it.is_quorate()
-            && it.serves_clients()
-            && it.has_leader()
-            && it.quota_fraction() > QUOTA_WARNING
-    });
-    if members.is_empty() {
-        return remedy;
-    }
-    remedy.run(text, members.iter().map(|it| Action::Defragment.on(cluster, it)))
+    let Some(disarm) = disarm else { return remedy };
+    let text = "Clear the alarm. It returns while any member exceeds its quota, as etcd does \
+                until its \"defrag\".";
+    remedy.everywhere(cluster, text, [disarm])
 }
 
 fn sizes(member: &Observed) -> Option<String> {

@@ -824,6 +824,7 @@ pub static QUORATE_V1_BACKUPSTATE: Message = Message {
     Field { number: 4, name: "failing", json_name: "failing", kind: Kind::String, is_repeated: true, oneof: None },
     Field { number: 5, name: "verified_at", json_name: "verifiedAt", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 6, name: "verification_failed_at", json_name: "verificationFailedAt", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "verified_revision", json_name: "verifiedRevision", kind: Kind::Int64, is_repeated: false, oneof: None },
 ] };
 /// `quorate.v1.Check`.
 pub static QUORATE_V1_CHECK: Message = Message {

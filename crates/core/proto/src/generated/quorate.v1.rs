@@ -395,6 +395,8 @@ pub struct BackupState {
     pub verified_at: i64,
     #[prost(int64, tag = "6")]
     pub verification_failed_at: i64,
+    #[prost(int64, tag = "7")]
+    pub verified_revision: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Readings {

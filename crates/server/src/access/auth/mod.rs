@@ -163,6 +163,7 @@ impl Authenticator {
     pub(crate) fn log_denial(
         &self,
         caller: &Caller,
+        method: grpc::method::Method,
         user: &str,
         error: &Rejected,
         need: Option<&Missing>,
@@ -170,11 +171,7 @@ impl Authenticator {
     ) {
         if let Some(need) = need {
             let details = |fields: Fields| fields.text("needs", &need.text).text("error", error);
-            let cause = match (need.is_root_only, user) {
-                (true, _) => rejections::ROOT_ONLY,
-                (false, "") => rejections::NAMELESS,
-                (false, _) => rejections::DENIED,
-            };
+            let cause = rejections::of_denial(method, user, need.is_root_only);
             caller.origin().log(cause, user, details);
         } else if matches!(error, Rejected::InvalidAuthToken | Rejected::AuthOldRevision) {
             let cause = match (&self.tokens, caller.token()) {

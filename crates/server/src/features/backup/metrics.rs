@@ -35,6 +35,8 @@ impl Service {
         }
         let help = "When the last successful verification ended, or 0 if there was none.";
         page.gauge("quorate_backup_verified_timestamp_seconds", help, seconds(status.verified_ms));
+        let help = "The newest revision that the last verification compared, or 0 if unknown.";
+        page.gauge("quorate_backup_verified_revision", help, status.verified_revision as f64);
         let help = "When a verification last found damage, or 0 if none has.";
         let failed = seconds(status.verification_failed_ms);
         page.gauge("quorate_backup_verification_failed_timestamp_seconds", help, failed);

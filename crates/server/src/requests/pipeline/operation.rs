@@ -42,7 +42,13 @@ pub(crate) struct Operation {
 
 impl Operation {
     pub(crate) fn new(pipeline: Pipeline, caller: Caller, name: Name) -> Self {
-        let permit = Permit { pipeline, caller, grant: Grant::default(), v2_check: None };
+        let permit = Permit {
+            pipeline,
+            caller,
+            method: name.method,
+            grant: Grant::default(),
+            v2_check: None,
+        };
         Self { permit, name, record: None, meter: None, is_explained: false }
     }
 

@@ -36,6 +36,7 @@ pub(super) enum Wait {
 pub(crate) struct Permit {
     pub(crate) pipeline: Pipeline,
     pub(crate) caller: Caller,
+    pub(super) method: grpc::method::Method,
     pub(super) grant: Grant,
     pub(super) v2_check: Option<V2Check>,
 }
@@ -179,7 +180,7 @@ impl Permit {
             Decision::AskPeers => Err(Wait::Peers),
             Decision::Deny(reason, need) => {
                 let (user, now) = (self.presented_user(), api.clock.unix_ms() / 1_000);
-                api.auth.log_denial(&self.caller, &user, &reason, need.as_ref(), now);
+                api.auth.log_denial(&self.caller, self.method, &user, &reason, need.as_ref(), now);
                 Ok(Err(reason))
             }
         }
@@ -251,7 +252,13 @@ mod tests {
             if !user.is_empty() {
                 grant.principal = Principal::named(&api.store, user.into());
             }
-            Self { pipeline: Pipeline::new(Arc::clone(api)), caller, grant, v2_check: None }
+            Self {
+                pipeline: Pipeline::new(Arc::clone(api)),
+                caller,
+                method: grpc::method::Method::Range,
+                grant,
+                v2_check: None,
+            }
         }
     }
 

@@ -1,8 +1,8 @@
 //! Prints findings, with commands that connect in the same way as the running one.
 //!
 //! *Invariants.* No password or token is printed. A shell that gets the whole text runs no stored
-//! text and no last resort, and stops each step at its first failure. Only the details have a
-//! command that discards data.
+//! text and no last resort, and stops each step at its first failure. A command that discards data
+//! is always in one chain with those that save it.
 
 use cli::command::Call;
 use cli::failure::{self, Failure, Outcome};
@@ -126,10 +126,7 @@ fn brief(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
             text.extend(Some(incident.cause).filter(|it| !it.is_empty()).map(prose));
             if let Some(step) = incident.step.filter(|it| !steps.contains(it)) {
                 text += &prose(format!("Next: {}", step.text));
-                // A command that discards data is always in a chain with those that save it.
-                if let [command] = &step.commands[..] {
-                    text += &format!("       {}\n", invocation.line(command));
-                }
+                text.extend(invocation.chain(step, "\n       ").map(|it| format!("       {it}\n")));
                 steps.push(step);
             }
         }

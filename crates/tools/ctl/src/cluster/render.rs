@@ -75,12 +75,16 @@ fn row(summary: &Summary, probed: &Observed) -> Vec<String> {
         let mark = if latency.is_recent { "" } else { "~" };
         format!("{mark}{:.2} ms", latency.time.as_secs_f64() * 1e3)
     };
+    let release = match probed.product() {
+        Some((product, release)) => Some(format!("{product} {}", release.unwrap_or(UNKNOWN))),
+        None => probed.status.as_ref().map(|status| status.version.clone()),
+    };
     vec![
         inert(&safe(&probed.member().name)),
         format!("{:x}", probed.id()),
         summary.role(probed).to_owned(),
         summary.condition(probed).name().to_owned(),
-        known(probed.status.as_ref().map(|status| safe(&status.version))),
+        known(release.map(|text| safe(&text))),
         known(probed.priority().map(safe)),
         known(summary.lag(probed).map(|lag| lag.to_string())),
         known(disk(probed).map(millis)),
@@ -135,6 +139,8 @@ pub(crate) fn json(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoca
             "role": summary.role(probed),
             "state": summary.condition(probed).name(),
             "version": probed.status.as_ref().map(|status| &status.version),
+            "product": probed.product().map(|(product, _)| product),
+            "release": probed.product().and_then(|(_, release)| release),
             "priority": probed.priority(),
             "lag": summary.lag(probed),
             "disk": disk(probed).map(latency),
@@ -209,16 +215,16 @@ mod tests {
         members[4] = Observed::default();
         (members[5].member.as_mut().unwrap().is_learner, members[5].is_tested) = (true, false);
         expect![[r#"
-            ┌──────────────┬────┬──────────┬─────────────┬─────────┬──────────┬─────┬───────────┬─────────┐
-            │     NAME     │ ID │   ROLE   │    STATE    │ VERSION │ PRIORITY │ LAG │   DISK    │ NETWORK │
-            ├──────────────┼────┼──────────┼─────────────┼─────────┼──────────┼─────┼───────────┼─────────┤
-            │              │  0 │    voter │   unstarted │       ? │        ? │   ? │         ? │       ? │
-            │ "a\n\x1b[2J" │  4 │ follower │     healthy │   3.7.1 │        ? │   0 │         ? │       ? │
-            │           m1 │  1 │    voter │ not serving │   3.7.1 │        ? │  40 │         ? │       ? │
-            │           m2 │  2 │   leader │     healthy │   3.7.1 │        0 │   0 │         ? │ 2.00 ms │
-            │           m3 │  3 │ follower │     healthy │   3.7.1 │        0 │   0 │ ~12.00 ms │       ? │
-            │           m6 │  6 │  learner │     healthy │   3.7.1 │        ? │   0 │         ? │       ? │
-            └──────────────┴────┴──────────┴─────────────┴─────────┴──────────┴─────┴───────────┴─────────┘
+            ┌──────────────┬────┬──────────┬─────────────┬────────────┬──────────┬─────┬───────────┬─────────┐
+            │     NAME     │ ID │   ROLE   │    STATE    │  VERSION   │ PRIORITY │ LAG │   DISK    │ NETWORK │
+            ├──────────────┼────┼──────────┼─────────────┼────────────┼──────────┼─────┼───────────┼─────────┤
+            │              │  0 │    voter │   unstarted │          ? │        ? │   ? │         ? │       ? │
+            │ "a\n\x1b[2J" │  4 │ follower │     healthy │      3.7.1 │        ? │   0 │         ? │       ? │
+            │           m1 │  1 │    voter │ not serving │      3.7.1 │        ? │  40 │         ? │       ? │
+            │           m2 │  2 │   leader │     healthy │ etcd 3.7.1 │        0 │   0 │         ? │ 2.00 ms │
+            │           m3 │  3 │ follower │     healthy │ etcd 3.7.1 │        0 │   0 │ ~12.00 ms │       ? │
+            │           m6 │  6 │  learner │     healthy │      3.7.1 │        ? │   0 │         ? │       ? │
+            └──────────────┴────┴──────────┴─────────────┴────────────┴──────────┴─────┴───────────┴─────────┘
             ~ marks an average since the member started.
             Member 1: a linearizable read failed
             Alarm NOSPACE was raised by member 3.
@@ -249,7 +255,7 @@ mod tests {
         let mut down = Observed { confirmed: None, ..voter(2, (1, 7), 0) };
         down.status = None;
         expect![[r#"
-            {"alarms":[],"backup":null,"checks":[],"findings":[],"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"lowSpace":[{"directory":"wal","freeBytes":4096}],"name":"m1","network":null,"priority":"0","role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"lowSpace":[],"name":"m2","network":null,"priority":null,"role":"voter","state":"unreachable","version":null}],"unchecked":[],"voters":2}
+            {"alarms":[],"backup":null,"checks":[],"findings":[],"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"lowSpace":[{"directory":"wal","freeBytes":4096}],"name":"m1","network":null,"priority":"0","product":"etcd","release":"3.7.1","role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"lowSpace":[],"name":"m2","network":null,"priority":null,"product":null,"release":null,"role":"voter","state":"unreachable","version":null}],"unchecked":[],"voters":2}
         "#]].assert_eq(&json(&summary(vec![alone, down]), &Diagnosis::default(), &Invocation::default()));
     }
 }

@@ -71,3 +71,10 @@ pub(super) fn own(tls: &TlsOptions) -> Vec<Certificate> {
     let files = [("--cert", &tls.cert, false), ("--cacert", &tls.cacert, true)];
     files.into_iter().filter_map(read).collect()
 }
+
+/// The names of the CAs in `--cacert` that precede one which `quorate cert add-ca` has appended.
+pub(super) fn replaced(tls: &TlsOptions) -> Vec<String> {
+    let all = Expiry::of_file(&tls.cacert).unwrap_or_default();
+    let older = all.split_last().filter(|(last, _)| last.subject.starts_with("CN=Quorate CA "));
+    older.iter().flat_map(|(_, older)| *older).map(|it| it.subject.clone()).collect()
+}

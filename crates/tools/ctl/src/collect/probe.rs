@@ -154,7 +154,8 @@ async fn connect(settings: &Settings, endpoint: &str, probed: &mut Observed) -> 
     };
     probed.add_certificate("the client port", expires_at);
     let presented = connected.as_ref().ok().and_then(|it| net::tls::Presented::of_remote(it, ""));
-    probed.has_client_purpose = presented.map(|it| it.is_for_clients);
+    probed.has_client_purpose = presented.as_ref().map(|it| it.is_for_clients);
+    probed.authority = presented.map(|it| it.authority).unwrap_or_default();
     probed.is_silent = connected.as_ref().is_err_and(|it| it.is_silent);
     connected.map(drop).map_err(|it| it.reason)
 }

@@ -78,7 +78,7 @@ async fn run(call: &mut Call) -> Outcome {
         hashes::read(&settings, &members, call.values.bool("skip-hashes"), deadline),
         async {
             if wants_prefix {
-                Some(prefix::largest(&settings, &members, deadline).await)
+                Some(prefix::largest(&settings, &members, &mut inspection.usage, deadline).await)
             } else {
                 None
             }

@@ -27,10 +27,15 @@ const ENTRIES_MAX: i64 = 300;
 /// The number of keys that are read from each directory of etcd.
 const SAMPLE_KEYS: i64 = 16;
 
+/// The bytes of a key that are shown.
+const KEY_BYTES_MAX: usize = 100;
+
 /// A sentence about the largest prefix. At the deadline, it describes the deepest one found.
+/// `all` gets the totals of all keys.
 pub(super) async fn largest(
     settings: &Settings,
     members: &[Observed],
+    all: &mut Option<UsageEntry>,
     deadline: Instant,
 ) -> Result<Option<String>, String> {
     let answering = members.iter().filter(|it| it.endpoint.is_some() && !it.is_learner());
@@ -38,11 +43,12 @@ pub(super) async fn largest(
         answering.max_by_key(|it| (it.is_healthy_voter(), it.is_quorate(), !it.is_leader()));
     let member = member.ok_or("no voter answers requests")?;
     let mut found = None;
-    let result = timeout_at(deadline, descend(settings, member, &mut found)).await;
+    let result = timeout_at(deadline, descend(settings, member, all, &mut found)).await;
     let Some(entry) = found else {
         return result.map_err(|_| TOO_SLOW)?.map(|()| None).map_err(|it| safe(it.reason()));
     };
-    let (key, keys) = (go::quote(&entry.key), entry.keys);
+    let (key, keys) = (go::quote(&entry.key[..entry.key.len().min(KEY_BYTES_MAX)]), entry.keys);
+    let key = if entry.key.len() > KEY_BYTES_MAX { key + "..." } else { key };
     let what = if entry.is_directory {
         format!("prefix is {key} (keys: {keys})")
     } else {
@@ -66,22 +72,32 @@ fn total(entry: &UsageEntry) -> i64 {
 async fn descend(
     settings: &Settings,
     member: &Observed,
+    all: &mut Option<UsageEntry>,
     found: &mut Option<UsageEntry>,
 ) -> Outcome {
     let requester = Arc::new(Requester::to_member(settings, member.endpoint.as_slice()).await?);
     let explorer = Explorer::new(Arc::<Requester>::clone(&requester));
     let mut prefix = Bytes::new();
     for _ in 0..DEPTH_MAX {
-        let entries = if member.is_quorate() {
+        let (entries, sum) = if member.is_quorate() {
             let request = UsageRequest { prefix, serializable: true, ..UsageRequest::default() };
-            explorer.usage(&request).await.map_err(RequestError::from)?.entries
+            let level = explorer.usage(&request).await.map_err(RequestError::from)?;
+            (level.entries, level.total.unwrap_or_default())
         } else {
-            estimate(&requester, &explorer, prefix, member.compact_revision() == Some(0)).await?
+            let entries =
+                estimate(&requester, &explorer, prefix, member.compact_revision() == Some(0))
+                    .await?;
+            let sum = |part: fn(&UsageEntry) -> i64| {
+                entries.iter().map(part).fold(0, i64::saturating_add)
+            };
+            let (keys, live_bytes, history_bytes) =
+                (sum(|it| it.keys), sum(|it| it.live_bytes), sum(|it| it.history_bytes));
+            (entries, UsageEntry { keys, live_bytes, history_bytes, ..UsageEntry::default() })
         };
-        let sum = entries.iter().map(total).fold(0, i64::saturating_add);
+        all.get_or_insert_with(|| sum.clone());
         let Some(entry) = entries.into_iter().max_by_key(total) else { break };
         // If the space is spread evenly, the parent says more.
-        if found.is_some() && total(&entry) < sum / 4 {
+        if found.is_some() && total(&entry) < total(&sum) / 4 {
             break;
         }
         prefix = entry.key.clone();

@@ -41,6 +41,16 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "discovery token is ignored",
             // A member that shows its record has ended this wait.
             "waiting to found",
+            "restore: waiting for the other members",
+            // A change of members is repeated until the cluster is ready, and its caller gets the
+            // error.
+            "rejecting member ",
+            "rejecting promote learner",
+            "failed to promote a member",
+            "waiting for other voters to confirm",
+            "auto-join: removed the former member",
+            // The rehearsal has a finding for as long as this lasts.
+            "after the loss of this disk",
             // Probes fail in every start. A lasting fault has a finding of its own.
             "/health error",
             "Health check error",
@@ -63,6 +73,7 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "failed to get downgrade enabled status",
             "failed to find remote peer in cluster",
             "rejected stream from remote peer because it was removed",
+            "rejected Raft message from removed member",
             "failed hash kv request",
             "cannot fetch hash from remote peer",
         ],
@@ -87,7 +98,8 @@ const SLOW_METHODS: [&str; 4] = ["/Overview", "/HashKV", "/Lock", "/Campaign"];
 /// The fields that name the client of a rejected request.
 const CLIENTS: [&str; 4] = ["remote-addr", "client", "user-name", "user"];
 /// The fields that name the peer that a line is about.
-const PEERS: [&str; 4] = ["remote-peer-id", "peer-id", "remote-member-id", "remote-peer-id-from"];
+const PEERS: [&str; 5] =
+    ["removed-member-id", "remote-peer-id", "peer-id", "remote-member-id", "remote-peer-id-from"];
 /// The fields that are not printed as evidence.
 const OMITTED: [&str; 4] =
     ["remedy", "local-member-id", "remote-peer-id-stream-handler", "round-tripper-name"];
@@ -135,7 +147,11 @@ impl<'a> Line<'a> {
                 Class::Routine
             }
             // The member is no longer a learner, or was under repair, which other lines report.
-            _ if message.contains("this member is a learner") && self.member.serves_clients() => {
+            _ if ["this member is a learner", "waiting to become a voter"]
+                .iter()
+                .any(|it| message.contains(it))
+                && self.member.serves_clients() =>
+            {
                 Class::Routine
             }
             Some((class, _)) => *class,
@@ -146,7 +162,7 @@ impl<'a> Line<'a> {
     }
 
     pub(super) fn field(&self, name: &str) -> Option<&'a str> {
-        self.logged.fields.iter().find(|it| it.name == name).map(|it| it.value.as_str())
+        crate::state::field(self.logged, name)
     }
 
     /// The ID of the peer that the line is about.

@@ -130,6 +130,10 @@ fn founding_and_removing_are_no_trouble() {
     for (line, expected) in [
         (line("auto-join: waiting to found or join the cluster", 3_001, &[]), ""),
         (line("failed to unmarshal response", 2_999, &[("remote-member-id", "3")]), ""),
+        (line("auto-join: waiting to become a voter", 9, &[]), ""),
+        (line("rejecting promote learner: learner is not ready", 9, &[]), ""),
+        (line("auto-join could not log in after the loss of this disk", 9, &[]), ""),
+        (line("rejected Raft message from removed member", 1, &[("removed-member-id", "99")]), ""),
         (ended("EOF"), ""),
         (ended("unexpected EOF"), "link"),
         (stream("rejected stream from remote peer because it was removed", "99"), ""),

@@ -164,6 +164,16 @@ fn full_database() -> Cluster {
     })
 }
 
+/// The same cluster as one of etcd, with these bytes in use.
+fn of_etcd(mut cluster: Cluster, in_use: i64) -> Cluster {
+    for member in &mut cluster.0 {
+        member.quorate_version.clear();
+        readings(member).trouble = None;
+        member.status.as_mut().unwrap().db_size_in_use = in_use;
+    }
+    cluster
+}
+
 #[test]
 fn an_incident_gets_one_short_paragraph_with_its_cause() {
     let new = Cluster::new;
@@ -177,10 +187,16 @@ fn an_incident_gets_one_short_paragraph_with_its_cause() {
     let drift = "prober found high clock drift";
     let exit = [("remote-peer-id", "3"), ("error", "No space left on device")];
     let list = "a client has listed very much data in one request";
+    let failing = "quorate_backup_is_uploading 1\nquorate_backup_lag_seconds 0\n\
+                   quorate_backup_failing{activity=\"verify\"} 1";
+    let no_key = [("activity", "verify"), ("error", "it needs --backup-identity-file")];
     let restarted = |it: &mut Observed| readings(it).trouble.as_mut().unwrap().start_age_ms = 2_000;
     for (cluster, cause, length_max) in [
         (new().syncs(1, 0.3).slow_requests(1), "The disk of m1 is slow", 1_000),
         (full_database(), "never been compacted", 1_000),
+        (of_etcd(full_database(), 2 << 30), "Old revisions", 1_000),
+        (of_etcd(full_database(), 1 << 20), "Unused space", 1_000),
+        (new().shows(1, failing).logs(1, "backup: failed", &no_key), "-identity-file", 1_000),
         (pair, "m3 is unreachable", 1_000),
         (new().dead(), "nothing listens", 800),
         (new().shows(1, expired).rejected("x509: certificate has expired"), "peer.pem", 1_000),
@@ -260,12 +276,13 @@ fn independent_faults_keep_their_headlines() {
 }
 
 #[test]
-fn only_the_details_discard_data() {
+fn data_is_discarded_only_after_it_is_saved() {
+    assert!(!Cluster::new().dead().text().contains("member remove"));
+    assert!(full_database().text().contains("--consistency s &&\n"));
     for (cluster, command) in [
         ((|| Cluster::new().dead()) as fn() -> Cluster, "member remove"),
         (full_database, "compaction --physical"),
     ] {
-        assert!(!cluster().text().contains(command));
         let details = cluster().print(false).0.replace("&&\n", "&&");
         let line = details.lines().find(|it| it.contains(command)).unwrap();
         assert!(line.split_once(command).unwrap().0.contains("snapshot save"), "{line}");
