@@ -225,11 +225,13 @@ func (d *doctorCase) replace(f finding[string], m *harness.Member) {
 	d.Start(m)
 }
 
-// awaitHealth waits until there is no finding but the advice on the number of voters.
+// awaitHealth waits until there is no finding but the advice on the number of voters, and on flags that a test
+// has given to one member.
 func (d *doctorCase) awaitHealth() {
 	d.t.Helper()
 	expect.Eventually(d.t, "doctor finds nothing", func() bool {
 		report := d.report("doctor")
-		return report.OK && (len(report.Findings) == 0 || report.Findings[0].Kind == "voters")
+		isUnexpected := func(f finding[string]) bool { return f.Kind != "voters" && f.Kind != "settings" }
+		return report.OK && !slices.ContainsFunc(report.Findings, isUnexpected)
 	})
 }

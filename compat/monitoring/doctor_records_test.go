@@ -82,6 +82,29 @@ func doctorSettings(d *doctorCase) {
 	d.restart(odd)
 }
 
+// doctorRules gives the members equal rules in other words, and then other rules. No password may be reported.
+func doctorRules(d *doctorCase) {
+	d.prepare(2, "--auto-join-password=SECRET")
+	file := func(text string) string { return fixture.WriteFile(d.t, filepath.Join(d.t.TempDir(), "rules"), text) }
+	limits := []string{file("prefixes: [{prefix: /a/, bytes: 1Ki}]"), file("# ours\nprefixes:\n- bytes: 1024\n  prefix: /a/\n")}
+	for i, m := range d.Members {
+		policy := file(strings.Repeat("\n", i) + "rules: [{level: None, methods: [Range]}]")
+		m.Flags = append(m.Flags, "--limits="+limits[i], "--audit-log-path="+file(""), "--audit-policy="+policy)
+	}
+	odd := d.start()
+	expect.Eventually(d.t, "the settings are equal", func() bool { return d.report("doctor").hasPassed("settings") })
+	if text := d.printed("snapshot-count", "doctor", "-w=json"); strings.Contains(text, "SECRET") || strings.Contains(text, limits[0]) {
+		d.t.Errorf("the records have a secret or a path: %s", text)
+	}
+	fixture.WriteFile(d.t, limits[1], "prefixes: [{prefix: /a/, bytes: 2Ki}]")
+	d.finds("settings", "warning", "differ: --limits.")
+	equal := slices.Clone(odd.Flags)
+	d.restart(odd, "--limits="+limits[0], "--audit-policy="+file("rules: [{level: Request}]"), "--max-wals=9")
+	d.finds("settings", "warning", "differ: --audit-policy, --max-wals.")
+	odd.Flags = equal
+	d.restart(odd, "--limits="+limits[0])
+}
+
 // doctorKeys gives one member a further CA and another token key. Shared secrets must not be compared.
 func doctorKeys(d *doctorCase) {
 	s := d.prepareTLS(2)

@@ -48,6 +48,7 @@ func TestDoctor(t *testing.T) {
 		{"peer-url", both, true, doctorMovedMember},
 		{"peer-certificate", both, true, doctorUnusablePeerCertificate},
 		{"settings", both, true, doctorSettings},
+		{"rules", ours, true, doctorRules},
 		{"keys", ours, true, doctorKeys},
 		{"silence", ours, true, doctorSilence},
 		{"separate-restores", both[:1], true, doctorSeparateRestores},

@@ -105,21 +105,15 @@ pub(crate) fn sorted<'a>(urls: impl Iterator<Item = &'a str>) -> String {
     urls.join(",")
 }
 
-/// The known settings that should be equal, by name, each with the effect of a difference.
-pub(crate) fn shared_settings(member: &Observed) -> BTreeMap<&'static str, (String, &'static str)> {
-    let reported = settings::EQUAL.iter().filter_map(|(name, _, effect)| {
-        Some((*name, (member.setting(name).ok()?.to_owned(), *effect)))
-    });
-    let mut all = BTreeMap::from_iter(reported);
-    if let Some(quota) = member.quota() {
-        let effect = "The lowest quota of a voter stops all writes, and that of a replica its own.";
-        all.insert("quota-backend-bytes", (quota.to_string(), effect));
-    }
-    let gates = member.metrics().samples("etcd_server_feature_enabled");
-    if let Some(gate) = gates.iter().find(|it| it.label("name") == "LeaseCheckpoint") {
-        let effect = "The remaining time of a lease depends on who leads.";
-        all.insert("feature-gates LeaseCheckpoint", ((gate.value > 0.0).to_string(), effect));
-    }
+/// The known settings that should be equal, by name.
+pub(crate) fn shared_settings(member: &Observed) -> BTreeMap<&str, String> {
+    let reported =
+        member.readings().settings.iter().filter(|it| !settings::OWN.contains(&&*it.name));
+    let mut all = BTreeMap::from_iter(reported.map(|it| (&*it.name, it.value.clone())));
+    all.extend(member.quota().map(|quota| (settings::QUOTA, quota.to_string())));
+    let gates = member.metrics().series("etcd_server_feature_enabled", "name");
+    let gate = gates.iter().find(|(name, _)| *name == "LeaseCheckpoint");
+    all.extend(gate.map(|(_, value)| (settings::CHECKPOINTS, (*value > 0.0).to_string())));
     all
 }
 
@@ -187,22 +181,22 @@ fn trouble(trouble: &Trouble) -> Value {
 pub fn json(cluster: &Summary) -> Value {
     let hex = |id: u64| (id != 0).then(|| format!("{id:x}"));
     let record = |it: &Observed| {
-        let settings = shared_settings(it).into_iter().map(|(name, (value, _))| (name, value));
         let urls = |name| it.setting(name).ok().map(|urls| Vec::from_iter(urls.split(',')));
+        let listed = it.member();
         json!({
             "endpoint": it.endpoint,
-            "name": it.member().name,
+            "name": listed.name,
             "id": hex(it.id()),
             "clusterId": it.cluster_id().and_then(hex),
             "memberList": it.confirmed.as_deref().map(describe_list),
-            "peerUrls": { "registered": it.member().peer_ur_ls, "configured": urls(PEER_URLS) },
-            "clientUrls": { "registered": it.member().client_ur_ls, "configured": urls(CLIENT_URLS) },
+            "peerUrls": { "registered": listed.peer_ur_ls, "configured": urls(PEER_URLS) },
+            "clientUrls": { "registered": listed.client_ur_ls, "configured": urls(CLIENT_URLS) },
             "release": release(it),
             "revision": it.status.as_ref().map(|_| it.revision()),
             "compactRevision": it.compact_revision(),
             "authRevision": it.metrics().number(AUTH_REVISION).map(|it| it as u64),
             "keys": key_count(it),
-            "settings": Value::from_iter(settings),
+            "settings": shared_settings(it),
             "silence": it.silence().map(Silence::name),
             "trouble": state::trouble(it).map(trouble),
         })

@@ -1,6 +1,7 @@
 //! The settings in a member's record, and how to read them from etcd's command line.
 //!
-//! *Invariants.* Only the settings that are named here enter a record. None is a secret or a path.
+//! *Invariants.* No setting in a record is a secret or a path. Of etcd's command line, only the
+//! flags that are named here enter one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +23,12 @@ pub const CLIENT_CAS: &str = "trusted-ca-file";
 pub const PEER_CAS: &str = "peer-trusted-ca-file";
 /// The fingerprint of the public key that verifies tokens.
 pub const TOKEN_KEY: &str = "auth-token pub-key";
+/// The fingerprint of the limits in effect, or `unset`.
+pub const LIMITS: &str = "limits";
+/// The fingerprint of the audit policy in effect, or `unset`.
+pub const AUDIT_POLICY: &str = "audit-policy";
+pub(crate) const QUOTA: &str = "quota-backend-bytes";
+pub(crate) const CHECKPOINTS: &str = "feature-gates LeaseCheckpoint";
 /// Whether an etcd member has a second certificate for the connections that it opens.
 pub(crate) const HAS_PEER_CLIENT_CERT: &str = "peer-client-cert-file";
 /// Whether an etcd member demands a certificate from its peers.
@@ -31,6 +38,11 @@ const REQUESTS: &str = "A request can succeed on one member and fail on another.
 const ELECTIONS: &str = "Unequal timing causes needless elections.";
 const TOKENS: &str = "One member rejects tokens that another accepts.";
 const ACCESS: &str = "One member rejects connections that another accepts.";
+const AUDIT: &str = "What is audited depends on the member that a client asks.";
+
+/// The reported settings that describe one member, and are not compared.
+pub(crate) const OWN: [&str; 5] =
+    [PEER_URLS, CLIENT_URLS, FORCE_NEW_CLUSTER, HAS_PEER_CLIENT_CERT, VERIFIES_PEERS];
 
 /// How etcd's command line shows a setting.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,11 +52,11 @@ pub(crate) enum Form {
     List,
     /// Only as a path, which says nothing about the contents.
     File,
-    /// Not at all, because etcd lacks the setting.
+    /// Not at all, because etcd lacks the setting, or shows it in another way.
     Absent,
 }
 
-/// The settings that should be equal, each with the effect of a difference.
+/// The settings whose difference needs action, each with its effect. Any other is only advice.
 pub(crate) const EQUAL: &[(&str, Form, &str)] = &[
     ("heartbeat-interval", Form::Text, ELECTIONS),
     ("election-timeout", Form::Text, ELECTIONS),
@@ -69,7 +81,33 @@ pub(crate) const EQUAL: &[(&str, Form, &str)] = &[
     ("peer-crl-file", Form::File, ACCESS),
     (CLIENT_CAS, Form::File, ACCESS),
     (PEER_CAS, Form::File, ACCESS),
+    (LIMITS, Form::Absent, REQUESTS),
+    ("audit-log-path", Form::Absent, AUDIT),
+    (AUDIT_POLICY, Form::Absent, AUDIT),
+    ("audit-strict", Form::Absent, AUDIT),
+    (
+        QUOTA,
+        Form::Absent,
+        "The lowest quota of a voter stops all writes, and that of a replica its own.",
+    ),
+    (CHECKPOINTS, Form::Absent, "The remaining time of a lease depends on who leads."),
 ];
+
+/// The effect of a difference in a setting, if that needs action.
+pub(crate) fn effect(name: &str) -> Option<&'static str> {
+    EQUAL.iter().find(|it| it.0 == name).map(|it| it.2)
+}
+
+/// A flag of Quorate, in the form in which members of every release and etcd's flags are compared.
+pub fn comparable(name: &str, value: &str) -> String {
+    let is_list =
+        EQUAL.iter().any(|it| it.0 == name && it.1 == Form::List) || name.ends_with("-allowed-uri");
+    match name {
+        "tls-min-version" => value.max("TLS1.2").to_owned(),
+        _ if is_list => list(value),
+        _ => value.to_owned(),
+    }
+}
 
 /// A setting with this name and value.
 pub fn setting(name: &str, value: impl ToString) -> Setting {
@@ -77,7 +115,7 @@ pub fn setting(name: &str, value: impl ToString) -> Setting {
 }
 
 /// The items of a comma-separated list, in a form in which their order does not matter.
-pub fn list(items: &str) -> String {
+fn list(items: &str) -> String {
     format!("[{}]", crate::record::sorted(items.split(',')))
 }
 

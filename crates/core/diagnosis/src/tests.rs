@@ -393,6 +393,19 @@ fn different_cas_are_only_advice() {
 }
 
 #[test]
+fn any_setting_is_compared_unless_it_is_the_members_own() {
+    for (name, expected) in
+        [("limits", "warning"), ("a-later-flag", "advice"), (crate::settings::CLIENT_URLS, "")]
+    {
+        let members = [1, 2, 3].map(|id| {
+            member(id, "").reading(|it| it.settings = vec![crate::settings::setting(name, id / 3)])
+        });
+        let found = diagnose(&Summary::of(members.into(), Inspection::default(), NOW)).findings;
+        assert_eq!(String::from_iter(found.iter().map(|it| &*it.severity)), expected, "{name}");
+    }
+}
+
+#[test]
 fn only_the_members_of_a_replaced_ca_are_named() {
     let issued =
         |(id, authority): (u64, &str)| Observed { authority: authority.into(), ..member(id, "") };

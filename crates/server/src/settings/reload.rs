@@ -18,6 +18,7 @@ use std::time::Duration;
 use base::Retention;
 use config::{Config, Reloaded};
 use logging::Level;
+use parking_lot::Mutex;
 use store::Shared;
 use telemetry::trace::slow::Thresholds;
 use tokio::sync::{Notify, watch};
@@ -35,6 +36,7 @@ pub(crate) struct Live {
     pub(crate) thresholds: Arc<Thresholds>,
     quota_backend_bytes: AtomicI64,
     retention: watch::Sender<Option<Retention>>,
+    shared: Mutex<Vec<(&'static str, String)>>,
 }
 
 impl Live {
@@ -42,6 +44,7 @@ impl Live {
     pub(crate) fn of(config: &Config) -> Result<Self, StartError> {
         let live = Self::default();
         live.set(config)?;
+        *live.shared.lock() = config.shared_settings().collect();
         Ok(live)
     }
 
@@ -60,6 +63,11 @@ impl Live {
     /// The value of `--quota-backend-bytes`; 0 means the default quota.
     pub(crate) fn quota_backend_bytes(&self) -> i64 {
         self.quota_backend_bytes.load(Ordering::Relaxed)
+    }
+
+    /// [`Config::shared_settings`] of the configuration in effect.
+    pub(crate) fn shared_settings(&self) -> Vec<(&'static str, String)> {
+        self.shared.lock().clone()
     }
 
     /// Subscribes to the retention setting of automatic compaction.
@@ -90,6 +98,7 @@ pub(crate) async fn follow(
         match reloaded.and_then(|reloaded| live.set(&reloaded.config).map(|()| reloaded)) {
             Ok(reloaded) => {
                 running.adopt(&reloaded.config);
+                *live.shared.lock() = running.shared_settings().collect();
                 store.set_quota(running.quota());
                 log_changes(&running, &reloaded);
             }

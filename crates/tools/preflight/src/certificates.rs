@@ -53,8 +53,8 @@ pub(crate) fn plain_dialer() -> Option<Dialer> {
 }
 
 fn report_obstacles(config: &Config, are_keys_visible: bool, report: &mut Report) {
-    const KEY: &str = "Correct the path, or replace the file. A URL with https needs a certificate, \
-                       and an RSA key at least 2048 bits.";
+    const KEY: &str = "Correct the path, or replace the file. A URL with https needs a \
+                       certificate, and an RSA key at least 2048 bits.";
     const RULES: &str = "Correct the path or the file.";
     for (part, error) in start_obstacles(config) {
         let (topic, flag, remedy) = match part {

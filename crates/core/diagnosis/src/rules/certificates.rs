@@ -69,8 +69,8 @@ pub(super) fn old_authorities(cluster: &Summary) -> Outcome {
         "" => "An expired or expiring CA is still listed beside a newer one.".to_owned(),
         users => format!("The CA is being replaced, and the old one is still in use on {users}."),
     };
-    let step = "Renew the certificates that depend on it with \"quorate cert renew\", and copy them \
-                to their members and clients. Only then remove it from the files, with \
+    let step = "Renew the certificates that depend on it with \"quorate cert renew\", and copy \
+                them to their members and clients. Only then remove it from the files, with \
                 \"quorate cert remove-old-ca\" or an editor.";
     fail(Warning, "old-ca", summary, evidence, Remedy::default().everywhere(cluster, step, []))
 }

@@ -13,8 +13,8 @@ use crate::text::{names, safe};
 use crate::{Contents, Observed, Summary};
 
 /// The first step while copies of the data differ.
-pub(super) const STOP_CLIENTS: &str = "Stop the clients, because a snapshot lacks later writes. Then save every copy, and decide \
-     which data is right.";
+pub(super) const STOP_CLIENTS: &str = "Stop the clients, because a snapshot lacks later writes. \
+    Then save every copy, and decide which data is right.";
 
 /// The decision that precedes a restore.
 pub(super) const CHOOSE: &str = "Decide which data is right; a majority does not prove that. To \

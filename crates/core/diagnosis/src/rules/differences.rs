@@ -1,6 +1,6 @@
 //! Reports the fields of the members' records that differ, apart from the data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::data::{CHOOSE, STOP_CLIENTS};
 use super::network::is_cut;
@@ -10,9 +10,12 @@ use crate::check::Verdict::Passed;
 use crate::check::{NotChecked, Outcome, fail, group, pass_if_all};
 use crate::record::{compare, describe_list, release, shared_settings, stable_list};
 use crate::remedy::{IN_THE_FILE, Remedy};
-use crate::settings::{EQUAL, Form, PEER_URLS, TOKEN_KEY};
+use crate::settings::{EQUAL, Form, PEER_URLS, TOKEN_KEY, effect};
 use crate::text::{names, safe};
 use crate::{Observed, Summary};
+
+/// The differing flags that a summary names.
+const FLAGS_MAX: usize = 5;
 
 pub(super) fn identity(cluster: &Summary) -> Outcome {
     let (splits, unidentified) = (cluster.splits(), &cluster.inspection.unidentified);
@@ -63,7 +66,8 @@ pub(super) fn peer_urls(cluster: &Summary, member: &Observed) -> Outcome {
     }
     if !cluster.has_quorum {
         let step = "\"member update\" needs a quorum, so first make a majority of the voters \
-                    reachable at their registered URLs. If that is impossible, restore the cluster.";
+                    reachable at their registered URLs. If that is impossible, restore the \
+                    cluster.";
         return fail(Critical, "peer-url", summary, evidence, Remedy::new(step));
     }
     let update = Action::UpdatePeerUrls(member.member(), &configured).anywhere(cluster);
@@ -109,20 +113,37 @@ fn require_advertised(member: &Observed) -> Result<(), NotChecked> {
 }
 
 pub(super) fn settings(cluster: &Summary) -> Outcome {
-    let (mut flags, mut evidence) = (Vec::new(), Vec::new());
-    for (name, (_, effect)) in BTreeMap::from_iter(cluster.members.iter().flat_map(shared_settings))
-    {
-        if let Some(values) = compare(cluster, |it| Some(shared_settings(it).remove(name)?.0)) {
-            flags.push(format!("--{name}"));
-            evidence.push(format!("--{name}: {values}. {effect}"));
-        }
-    }
-    if flags.is_empty() {
-        return pass_if_all(cluster, require_settings);
-    }
+    let values =
+        BTreeMap::from_iter(cluster.members.iter().map(|it| (it.id(), shared_settings(it))));
+    let all = BTreeSet::from_iter(values.values().flat_map(BTreeMap::keys));
+    let differences = all.iter().filter_map(|name| {
+        let shown =
+            |value: &String| if value.is_empty() { "unset".to_owned() } else { value.clone() };
+        let found = compare(cluster, |it| values[&it.id()].get(*name).map(shown))?;
+        Some((effect(name), format!("--{}", safe(name)), found))
+    });
+    let mut differences = Vec::from_iter(differences);
+    differences.sort_by_key(|(effect, ..)| effect.is_none());
+    let Some((worst, ..)) = differences.first() else {
+        return pass_if_all(cluster, |it| {
+            require_settings(it)?;
+            match all.iter().find(|name| it.is_quorate() && !values[&it.id()].contains_key(**name))
+            {
+                Some(name) => Err(NotChecked(format!("it does not report --{}", safe(name)))),
+                None => Ok(()),
+            }
+        });
+    };
+    let flags =
+        Vec::from_iter(differences.iter().take(FLAGS_MAX).map(|(_, flag, _)| &**flag)).join(", ");
+    let more = if differences.len() > FLAGS_MAX { " and others" } else { "" };
+    let summary = format!("The settings of the members differ: {flags}{more}.");
+    let evidence = differences.iter().map(|(effect, flag, values)| {
+        format!("{flag}: {values}. {}", effect.unwrap_or("That may be intended."))
+    });
     let step = format!("Set the same values, and restart one member at a time. {IN_THE_FILE}");
-    let summary = format!("The settings of the members differ: {}.", flags.join(", "));
-    fail(Warning, "settings", summary, evidence, Remedy::default().everywhere(cluster, &step, []))
+    let severity = if worst.is_some() { Warning } else { Advice };
+    fail(severity, "settings", summary, evidence, Remedy::default().everywhere(cluster, &step, []))
 }
 
 fn require_settings(member: &Observed) -> Result<(), NotChecked> {

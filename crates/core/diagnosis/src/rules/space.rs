@@ -46,7 +46,7 @@ impl Filler {
         let usage = cluster.inspection.usage.as_ref().filter(|it| it.keys >= keys - keys / 10);
         let is_sparse = usage.is_some_and(|it| with_rows(it.live_bytes, it.keys) < used / 2);
         let has_history = match usage {
-            Some(it) if it.history_revisions > 0 => {
+            Some(it) if member.is_quorate() || it.history_revisions > 0 => {
                 with_rows(it.history_bytes, it.history_revisions) > used / 10
             }
             // etcd does not show the size of its history, and only doctor measures the keys.
@@ -221,8 +221,8 @@ fn shrink(
         commands.extend(disarm.take_if(|_| learners.iter().all(|it| it.is_quorate())));
         let text = match members.iter().all(|it| it.is_quorate()) {
             true => {
-                "Close the gaps, which blocks no requests. If that frees too little, delete keys or \
-                 raise --quota-backend-bytes."
+                "Close the gaps, which blocks no requests. If that frees too little, delete keys \
+                 or raise --quota-backend-bytes."
             }
             false => "Shrink the files. An etcd member serves no requests while it does that.",
         };

@@ -77,6 +77,11 @@ impl Auditor {
         }))
     }
 
+    /// A text that is equal on members with equal policies.
+    pub(crate) fn meaning(&self) -> String {
+        self.policy.meaning()
+    }
+
     /// Allows an authorized operation to run. In strict mode, rejects an operation that cannot be
     /// logged.
     pub(crate) async fn approve(&self, record: &mut Record) -> Result<(), Rejected> {

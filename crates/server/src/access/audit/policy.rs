@@ -6,9 +6,12 @@
 //!
 //! *Contract.* The field names of Kubernetes' `audit.k8s.io/v1` policy, where they apply here.
 
+use std::collections::BTreeSet;
+
 use base::key::{KeyRange, prefix_end};
 use config::rule_file::{Node, RuleError, RuleFile, Users};
 use grpc::method::METHODS;
+use serde_json::{Value, json};
 
 use super::record::{Access, Name, Record, Source, Target};
 
@@ -76,6 +79,18 @@ impl Policy {
             rules.push(rule);
         }
         Ok(Self(rules))
+    }
+
+    /// A text that is equal for equal rules, however their files are laid out.
+    pub(super) fn meaning(&self) -> String {
+        let rules = self.0.iter().map(|it| {
+            let methods =
+                it.methods.iter().map(|(source, at)| format!("{source:?}{}", METHODS[*at].path));
+            let (users, prefixes) =
+                (BTreeSet::from_iter(it.users.names()), BTreeSet::from_iter(&it.prefixes));
+            json!([it.detail.text(), users, BTreeSet::from_iter(methods), prefixes])
+        });
+        Value::from_iter(rules).to_string()
     }
 
     pub(super) fn detail(&self, record: &Record) -> Detail {

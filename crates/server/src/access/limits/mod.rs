@@ -85,6 +85,11 @@ impl Limits {
         Ok(Some(Self { path: config.limits.clone(), rules, ..Self::default() }))
     }
 
+    /// A text that is equal on members with equal limits.
+    pub(crate) fn meaning(&self) -> String {
+        self.rules.read().meaning()
+    }
+
     /// Applies the user's rate limit to an authorized request of size `bytes`. May delay or reject
     /// the request.
     pub(crate) async fn pace(

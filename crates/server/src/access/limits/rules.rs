@@ -1,8 +1,9 @@
 //! Parses the file that `--limits` names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use config::rule_file::{Node, RuleError, RuleFile, Users};
+use serde_json::json;
 
 use super::rate::Rates;
 
@@ -45,6 +46,16 @@ impl Rules {
             logging::warn("possible mistake in the limits file").field("detail", &warning).emit();
         }
         Ok(rules)
+    }
+
+    /// A text that is equal for equal rules, however their files are laid out.
+    pub(super) fn meaning(&self) -> String {
+        let users = self
+            .users
+            .iter()
+            .map(|it| (BTreeSet::from_iter(it.users.names()), it.rates.requests, it.rates.bytes));
+        let prefixes = self.prefixes.iter().map(|(prefix, it)| (prefix, it.keys, it.bytes));
+        json!([Vec::from_iter(users), Vec::from_iter(prefixes)]).to_string()
     }
 
     fn parse(file: &RuleFile) -> Result<Self, RuleError> {

@@ -1,7 +1,7 @@
 //! The settings that this member reports, so that a diagnosis can compare the members.
 //!
-//! *Invariants.* Only certificates and public keys are hashed. A digest of a shared secret would
-//! let its reader test guesses.
+//! *Invariants.* Only certificates, public keys and the rules of the limits and of the audit policy
+//! are hashed. A digest of a shared secret would let its reader test guesses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,9 @@ use net::Url;
 use proto::quorate::v1::Setting;
 use sha2::{Digest as _, Sha256};
 
+use crate::access::audit::Auditor;
 use crate::access::auth::Authenticator;
+use crate::access::limits::Limits;
 use crate::resources::certificates::Certificates;
 use crate::settings::reload::Live;
 
@@ -22,7 +24,7 @@ const FINGERPRINT_BYTES: usize = 8;
 
 /// What is kept of the configuration.
 pub(crate) struct Settings {
-    /// The values that only a restart changes.
+    /// The values that the table of flags does not share as they are.
     fixed: Vec<Setting>,
     /// The flags for trusted CAs, with their paths.
     ca_files: [(&'static str, String); 2],
@@ -36,31 +38,11 @@ impl Settings {
             let urls = urls.iter().map(Url::to_string).filter(|it| is_set && !it.contains('@'));
             setting(name, Vec::from_iter(urls).join(","))
         };
-        let list = |items: &[String]| settings::list(&items.join(","));
-        let presence = |path: &str| if path.is_empty() { "unset" } else { "set" };
         let fixed = vec![
             urls(settings::PEER_URLS, &config.initial_advertise_peer_urls),
             urls(settings::CLIENT_URLS, &config.advertise_client_urls),
             setting(settings::FORCE_NEW_CLUSTER, config.force_new_cluster),
-            setting("heartbeat-interval", config.heartbeat_interval_ms),
-            setting("election-timeout", config.election_timeout_ms),
-            setting("pre-vote", config.pre_vote),
-            setting("max-request-bytes", config.max_request_bytes),
-            setting("max-txn-ops", config.max_txn_ops),
-            setting("max-learners", config.max_learners),
-            setting("strict-reconfig-check", config.strict_reconfig_check),
             setting("auth-token", settings::token_type(&config.auth_token)),
-            setting("auth-token-ttl", config.auth_token_ttl),
-            setting("client-cert-auth", config.client_tls.client_cert_auth),
-            setting("peer-client-cert-auth", config.peer_tls.client_cert_auth),
-            setting("client-cert-allowed-hostname", list(&config.client_tls.allowed_hostnames)),
-            setting("client-cert-user", config.client_cert_user.name()),
-            setting("client-cert-allowed-uri", list(&config.client_tls.allowed_uris)),
-            setting("peer-cert-allowed-uri", list(&config.peer_tls.allowed_uris)),
-            setting("cipher-suites", list(&config.cipher_suites)),
-            setting("tls-min-version", config.tls_min_version.as_str().max("TLS1.2")),
-            setting("client-crl-file", presence(&config.client_tls.crl_file)),
-            setting("peer-crl-file", presence(&config.peer_tls.crl_file)),
         ];
         let ca_files = [
             (settings::CLIENT_CAS, config.client_tls.trusted_ca_file.clone()),
@@ -75,8 +57,13 @@ impl Settings {
         live: &Live,
         certificates: &Certificates,
         auth: &Authenticator,
+        (limits, auditor): (Option<&Limits>, Option<&Auditor>),
     ) -> Vec<Setting> {
         let mut all = self.fixed.clone();
+        let rules =
+            |text: Option<String>| text.map_or("unset".to_owned(), |it| fingerprint(it.as_bytes()));
+        all.push(setting(settings::LIMITS, rules(limits.map(Limits::meaning))));
+        all.push(setting(settings::AUDIT_POLICY, rules(auditor.map(Auditor::meaning))));
         let retention = match *live.retention().borrow() {
             Some(Retention::Revisions(count)) => format!("{count} revisions"),
             Some(Retention::Period(period)) => go::format_duration(period),
@@ -89,6 +76,11 @@ impl Settings {
             all.push(setting(name, format!("[{}]", Vec::from_iter(sorted).join(" "))));
         }
         all.extend(auth.public_key().map(|key| setting(settings::TOKEN_KEY, fingerprint(&key))));
+        for (name, value) in live.shared_settings() {
+            if all.iter().all(|it| it.name != name) {
+                all.push(setting(name, settings::comparable(name, &value)));
+            }
+        }
         all
     }
 }

@@ -36,7 +36,9 @@ async fn readings(api: &Api) -> Option<Readings> {
     let mut text = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, scrape).await.ok()??;
     let bytes = std::iter::from_fn(|| text.next_piece()).collect::<Vec<_>>().concat();
     let metrics = String::from_utf8_lossy(&bytes).into_owned();
-    let settings = api.overview.settings.current(&api.options.live, &api.certificates, &api.auth);
+    let rules = (api.limits.as_deref(), api.auditor.as_deref());
+    let settings =
+        api.overview.settings.current(&api.options.live, &api.certificates, &api.auth, rules);
     let mut reports = api.rehearsal.reports().await;
     reports.extend(api.reports.lock().found.iter().map(reports::reading));
     let clock = Some(ClockOffset::default());
