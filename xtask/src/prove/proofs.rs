@@ -379,9 +379,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "plan",
-        claim: "An import or an undo of 100,000 keys takes at most three times the CPU of one get \
-                and the bare transactions, and twelve times that of 10,000 keys. A real \
-                kube-apiserver gets a Secret and a namespace back, and confd follows an import.",
+        claim: "An import or an undo of 100,000 keys takes at most three times the CPU of one \
+                get and the bare transactions, and twelve times that of 10,000 keys. A real \
+                kube-apiserver gets a Secret and a namespace back, and confd follows an \
+                import.",
         commands: &[
             DIST,
             long!("^TestMeasurePlan$", MEASURED),

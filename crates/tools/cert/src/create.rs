@@ -109,8 +109,8 @@ fn init(call: &Call) -> Outcome {
     let (_, variables) = issuer.user("root", &Identity::of_user("root"))?;
     let endpoints = Vec::from_iter(members.iter().map(|it| it.url(it.client_port))).join(",");
     if call.values.changed(CA_FROM.name) {
-        text += "\n\nTo restore data, add \"restore-from: SOURCE\" to each member's file before its \
-                 first start. Users and roles then come from that source.";
+        text += "\n\nTo restore data, add \"restore-from: SOURCE\" to each member's file before \
+                 its first start. Users and roles then come from that source.";
     }
     print_line(format!(
         "{text}\n\nWhen all members run, connect as root, and turn authentication on:\n  \

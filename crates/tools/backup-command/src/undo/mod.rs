@@ -72,7 +72,7 @@ pub(crate) static UNDO: Command = Command {
 
 async fn run(call: &mut Call) -> Outcome<Outcome> {
     crate::no_arguments(call)?;
-    let selection = Selection::to_undo(call)?;
+    let selection = Selection::for_undo(call)?;
     if !call.values.changed(AT.name) && !call.values.changed(REVISION.name) {
         return Err(bad_args("name the moment to go back to with --at or --revision"));
     }

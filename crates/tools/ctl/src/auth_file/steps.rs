@@ -247,7 +247,9 @@ impl Order<'_> {
     /// Appends `step` if it does no harm, and returns whether it did. It may interrupt rights if
     /// `may_interrupt`, which it then clears.
     fn take(&mut self, step: &Step, may_interrupt: &mut bool) -> bool {
-        if matches!(step, Step::Permit { role, range, from, .. } if self.now.access(role, range) != *from)
+        // A permission that is granted anew waits for its revocation.
+        if let Step::Permit { role, range, from, .. } = step
+            && self.now.access(role, range) != *from
         {
             return false;
         }

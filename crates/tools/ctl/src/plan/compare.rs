@@ -184,17 +184,21 @@ impl<'a> Planner<'a, '_> {
         };
         let (old_lease, live_lease) = (wanted.row.lease, live.map_or(0, |live| live.lease));
         let is_import = matches!(origin, Origin::Import(_));
+        if has_value && (is_import || old_lease == live_lease) {
+            self.plan.equal += 1;
+            return Ok(false);
+        }
         // Without these flags the key is skipped whether or not its old lease exists.
         let needs_lookup = old_lease != 0 && (self.includes_leased || self.drops_leases);
-        let mut lease = if is_import { live_lease } else { old_lease };
-        let is_equal = |lease| has_value && lease == live_lease;
-        let is_alive =
-            needs_lookup && !is_import && !is_equal(lease) && self.has_lease(old_lease).await?;
-        let loses_lease = old_lease != 0 && !is_alive && !is_equal(lease);
-        if loses_lease && self.drops_leases && !is_import {
-            lease = 0;
-        }
-        if is_equal(lease) {
+        let is_alive = needs_lookup && !is_import && self.has_lease(old_lease).await?;
+        let loses_lease = old_lease != 0 && !is_alive;
+        let lease = match is_alive {
+            true => old_lease,
+            false if is_import => live_lease,
+            false => 0,
+        };
+        // An earlier undo has put the key back without its lease.
+        if has_value && self.drops_leases && lease == live_lease {
             self.plan.equal += 1;
             return Ok(false);
         }

@@ -80,7 +80,7 @@ impl Selection {
     }
 
     /// The selection of an undo, which has the flag [`PREFIX`] and must not be about all keys.
-    pub fn to_undo(call: &Call) -> Outcome<Selection> {
+    pub fn for_undo(call: &Call) -> Outcome<Selection> {
         let prefix = match call.values.texts(PREFIX.name) {
             [] => Bytes::new(),
             [prefix] => argument(call, prefix.as_bytes())?,

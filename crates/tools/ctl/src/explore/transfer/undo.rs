@@ -30,7 +30,7 @@ pub(crate) static UNDO: Command = Command {
 };
 
 async fn run(call: &mut Call) -> Outcome<Outcome> {
-    let (selection, revision) = (Selection::to_undo(call)?, call.values.int("rev"));
+    let (selection, revision) = (Selection::for_undo(call)?, call.values.int("rev"));
     if revision < 1 {
         return Err(bad_args("name the revision to go back to with --rev; history shows them"));
     }
