@@ -6,7 +6,7 @@
 //!  TIMELINE/log/FIRST-LAST-DIGEST-DIGEST-rREVISION-tTIME-wWRITER.log[.age]
 //!  TIMELINE/hash/rREVISION-cCOMPACTED-HASH-tTIME
 //!  TIMELINE/clock/INDEX-tTIME
-//!  notes/TIMELINE/restoring-INDEX-tTIME, verified-tTIME, failed-tTIME
+//!  notes/TIMELINE/restoring-INDEX-tTIME, verified-tTIME-rREVISION, failed-tTIME
 //!  notes/TIMELINE/keys-BASE-KEYS-tTIME
 //!  writers/WRITER
 //! ```
