@@ -88,14 +88,20 @@ fn job(root: &Path, target: &Path, values: &str, words: &[&str]) -> Result<Job> 
     Ok(job.env("CARGO_BUILD_BUILD_DIR", &shared.to_string_lossy()))
 }
 
+/// The name of the package that `manifest` describes.
+pub(crate) fn package_name(manifest: &str) -> Option<&str> {
+    manifest.lines().find_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'))
+}
+
 /// The name and the folder of each crate below `crates/`.
 pub(crate) fn crates(root: &Path) -> Result<Vec<(String, PathBuf)>> {
     let (mut crates, mut folders) = (Vec::new(), vec![root.join("crates")]);
     while let Some(folder) = folders.pop() {
         for entry in folder.read_dir()? {
             let entry = entry?;
-            if entry.path().join("Cargo.toml").exists() {
-                crates.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
+            if let Ok(manifest) = std::fs::read_to_string(entry.path().join("Cargo.toml")) {
+                let name = package_name(&manifest).context("a crate has no name")?;
+                crates.push((name.to_owned(), entry.path()));
             } else if entry.path().is_dir() {
                 folders.push(entry.path());
             }

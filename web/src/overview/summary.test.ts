@@ -17,8 +17,8 @@ test("healthy replicas are counted apart from the voters", () => {
 });
 
 test("each member is named with its product and release", () => {
-  const status = { version: "3.7.5" };
+  const status = { version: "3.6.9" };
   const releases = ["2.0.0", "unknown", ""].map((quorate_version) => ({ status, quorate_version }));
   const { members } = overviewResponse({ members: [...releases, {}] });
-  assert.deepEqual(members.map(productOf), ["Quorate 2.0.0", "Quorate", "etcd 3.7.5", undefined]);
+  assert.deepEqual(members.map(productOf), ["Quorate 2.0.0", "Quorate", "etcd 3.6.9", undefined]);
 });

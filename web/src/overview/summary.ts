@@ -47,7 +47,7 @@ export function isStillServing({ voters, healthy_voters, quorum, leader }: Summa
   return healthy_voters < voters && healthy_voters >= quorum && leader?.condition === "healthy";
 }
 
-/** "Quorate 2.0.0" or "etcd 3.7.5", as `cluster status` says it. */
+/** "Quorate 2.0.0" or "etcd 3.6.9", as `cluster status` says it. */
 export function productOf({ status, quorate_version: release }: MemberState): string | undefined {
   if (!release) return status && `etcd ${status.version}`;
   return release === "unknown" ? "Quorate" : `Quorate ${release}`;

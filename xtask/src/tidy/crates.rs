@@ -227,7 +227,8 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
         else {
             continue;
         };
-        let name = folder.rsplit('/').next().unwrap_or(folder);
+        let last = folder.rsplit('/').next().unwrap_or(folder);
+        let name = crate::test_build::package_name(&file.text).unwrap_or(last);
         let Some((_, allowed)) = ARROWS.iter().find(|(known, _)| *known == name) else {
             let advice = format!(
                 "crate `{name}` is not in the table: add it to ARCHITECTURE.md with one sentence, \

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_remedy_of_the_peer_is_passed_on_whole() {
+    fn the_remedy_of_the_peer_is_passed_on_in_full() {
         let (dir, committed) = (DataDir::new("/var/lib/quorate/default"), base::LogIndex(1 << 40));
         let error = worker::bootstrap::StartError::Contradicted { dir, committed }.to_string();
         let (cause, remedy) = split(&error);

@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_are_allowed_unless_they_reveal_the_whole_database() {
+    fn reads_are_allowed_unless_they_reveal_the_entire_database() {
         assert!(allows(Method::Range, "{}") && allows(Method::Overview, "{}"));
         for method in [Method::Put, Method::LeaseKeepAlive, Method::Snapshot, Method::HashKv] {
             assert!(!allows(method, "{}"), "{method:?}");

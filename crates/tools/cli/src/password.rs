@@ -119,7 +119,8 @@ fn show(text: &str) -> Outcome {
     crate::output::print(text.as_bytes()).map_err(|_| Failure::silent(failure::ERROR))
 }
 
-/// Turns off echo. The terminal edits the line, and [`INTERRUPTS`] end it instead of sending signals.
+/// Turns off echo. The terminal edits the line, and [`INTERRUPTS`] end it instead of sending
+/// signals.
 fn disable_echo(before: &Termios) -> io::Result<()> {
     let mut silent = before.clone();
     silent.local_modes.remove(LocalModes::ECHO | LocalModes::ECHONL | LocalModes::ISIG);
@@ -152,7 +153,8 @@ impl Read for Unbuffered {
     }
 }
 
-/// Reads a terminal byte by byte, and fails with `Interrupted` when the user or a signal interrupts.
+/// Reads a terminal byte by byte, and fails with `Interrupted` when the user or a signal
+/// interrupts.
 struct Typed<'a>(&'a BlockedSignals);
 
 impl Read for Typed<'_> {

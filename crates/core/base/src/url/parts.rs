@@ -9,7 +9,7 @@
 //! those about an IPv6 address. Go's parser only becomes stricter over time, so every older etcd
 //! build accepts the URLs that are accepted here.
 
-use std::net::Ipv6Addr;
+use core::net::Ipv6Addr;
 
 use super::escape::{Part, decode, encode, normalize};
 use crate::go::quote;
