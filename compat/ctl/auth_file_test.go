@@ -28,6 +28,8 @@ func TestAuthFileIsAppliedExportedAndPruned(t *testing.T) {
 		e.tree("git/teams.yaml", "\ufeff"+strings.ReplaceAll(twoTeams, "\n", "\r\n"))
 		e.expect(1, words("auth apply git/teams.yaml --exit-code"), "create user ann, with a password", "create user bob, without a password")
 		e.expect(3, words("auth apply git/teams.yaml -y"), "passwordFile git/password: no such file")
+		e.tree("locked", "users: [{name: root, roles: [root]}]")
+		e.expect(3, words("auth apply locked -y"), "root could never log in")
 		e.expect(0, words("auth export"), "roles:\nusers:\n")
 		e.tree("git/password", "a-long-one\r\n")
 		e.expect(0, words("auth apply git/teams.yaml -y"), "Made 13 of 13")

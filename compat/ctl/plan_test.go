@@ -51,12 +51,13 @@ func TestImportReadsOnlyWhatADirectoryHolds(t *testing.T) {
 	expectValues(t, client, "/map/", map[string]string{"mode": "fast", "db/url": "u"})
 
 	e.tree("out/a", "1", "out/b", "->../repo/.env", "git/.git/config", "token", "git/b", "->.git/config", "loop/a/b", "->..",
-		"broken/b", "->gone", "empty/.git/config", "", "pipe/a", "1")
+		"broken/b", "->gone", "empty/.git/config", "", "pipe/a", "1", "clone/a", "1", "clone/submodule/.git", "")
 	expect.Succeeds(t)(nil, syscall.Mkfifo(filepath.Join(e.Dir, "pipe/b"), 0o600))
 	for name, cause := range map[string]string{"out": "out/b: the link leads out", "git": "into .git", "loop": "forms a loop",
-		"broken": "broken/b: no such file", "empty": "has no keys", "pipe": "no ordinary file"} {
+		"broken": "broken/b: no such file", "empty": "has no keys", "pipe": "no ordinary file", "clone": "clone/submodule is empty"} {
 		e.expect(3, words("import --prefix /map/ --prune -y "+name), cause)
 	}
+	e.expect(0, words("import clone --prefix /clone/ -y"))
 	for flags, cause := range map[string]string{"": "needs --prefix", "--prefix=/map": "must end in /", "--prefix= --prune": "not empty",
 		"--prefix=/map/ --only-key=": "is empty", "--prefix=/map/ --only-key=mode": "does not start with", "--prefix=/map/ --match=(": "unclosed group"} {
 		e.expect(128, words("import repo -y "+flags), cause)
@@ -123,6 +124,7 @@ func TestUndoAtTheQuotaDeletesAndNamesTheNextStep(t *testing.T) {
 			_, err := client.Put(t.Context(), fmt.Sprint("/a/junk/", count), value)
 			return err != nil
 		})
+		e.expect(2, words("undo --prefix /a/ --rev 2 --atomic -y"), "0 were made", "ctl compaction")
 		_, advice, code := e.Run(words("undo --prefix /a/ --rev 2 -y")...)
 		// Every second part is a command in quotes.
 		parts := strings.Split(strings.ReplaceAll(advice, `"ctl `, `"`), `"`)
@@ -164,9 +166,11 @@ func TestUndoNeedsOnlyTheSelectedKeys(t *testing.T) {
 		client, words := fixture.Client(t, m), strings.Fields
 		putAll(t, client, "/a/db", "good", "/a/db-replica", "good", "/b/x", "good")
 		putAll(t, client, "/a/db", "bad", "/a/db-replica", "rotated", "/a/db-new", "new", "/b/x", "bad")
-		apicase.NewCaller(t, m).Guarded("role grant r rw /a/db", "role grant r rw /b/ /b0")
+		apicase.NewCaller(t, m).Guarded("role grant r rw /a/db", "role grant r r /a/db-new", "role grant r rw /b/ /b0")
 		ann := newExplorer(t, m.Endpoint()).with("--user=ann:ann!")
 		ann.expect(2, words("undo --prefix /a/ --rev 2 -y"), "only a part")
+		ann.expect(2, words("undo --only-key /a/db --only-key /a/db-new --rev 2 -y"), "0 were made", "that your roles may write")
+		ann.expect(2, words("undo --only-key /a/db --rev 99 -y"), "has not reached revision 99")
 		ann.expect(128, words("undo --match db --rev 2 -y"), "--prefix must name")
 		ann.expect(128, words("undo --prefix /a/ --prefix /b/ --rev 2 -y"), "given twice")
 		ann.expect(0, words("undo --only-key /a/db --only-prefix /b/ --rev 2 -y"), "revert /a/db\nrevert /b/x\nFrom", "Made 2 of 2")
@@ -183,6 +187,8 @@ func TestPruneStaysWithinTheExportedSelection(t *testing.T) {
 	e.expect(1, words("export /a/ part --match none"), "no selected key")
 	e.expect(0, words("export /a/ part --match ^/a/x"), "Exported 1 key ")
 	e.expect(128, words("import part --prefix /copy --prune -y"), "must end in /")
+	e.expect(0, []string{"export", "", "all"})
+	e.expect(128, words("import all --prefix /copy --prune -y"), "must end in /")
 	e.expect(0, words("import part --prefix /copy/ --prune -y"))
 	expectValues(t, client, "/copy/", map[string]string{"x1": "1", "y": "4"})
 }

@@ -52,7 +52,8 @@ func TestRestoreAtANewSite(t *testing.T) {
 	const user = "kube-apiserver-etcd-client"
 	shell.run("quorate cert init " + member("m1") + "\nquorate cert add-user " + user)
 	shell.run("quorate --config-file certs/members/m1/config.yaml >m1.log 2>&1 &\n" + as("root", "m1"))
-	shell.run("quorate ctl put /registry/k saved; quorate ctl user add root --no-password; quorate ctl auth enable")
+	shell.run("quorate ctl put /registry/k saved; echo 'users: [{name: root, roles: [root]}]' >access.yaml")
+	shell.run("quorate ctl auth apply access.yaml --yes; quorate ctl auth enable")
 	shell.run(page.Code(t, "tasks/kubernetes.md", "user grant-role"))
 	shell.run("SOURCE=$PWD/snapshot.db; quorate ctl snapshot save $SOURCE; kill $!; wait; cp -r certs before")
 

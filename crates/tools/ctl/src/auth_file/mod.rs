@@ -107,7 +107,16 @@ async fn apply(call: &mut Call) -> Outcome<Outcome> {
         let mut note = "";
         if let Step::AddUser(user) = step {
             let file = password_files.get(user);
-            note = if file.is_some() { ", with a password" } else { ", without a password" };
+            note = match file {
+                Some(_) => ", with a password",
+                None if user == ROOT && call.values.text("cert").is_empty() => {
+                    return Err(invalid(format!(
+                        "root could never log in; give it a passwordFile in {path}, or connect \
+                         with a client certificate"
+                    )));
+                }
+                None => ", without a password, so it needs a client certificate",
+            };
             // A check for drift needs no access to the passwords.
             if let Some(file) = file.filter(|_| !confirm::is_dry_run(&call.values)) {
                 passwords.insert(user, password(&Path::new(&path).with_file_name(file))?);

@@ -2,6 +2,8 @@
 //!
 //! *Invariants.* Without `--show-secrets`, no byte of a secret is shown, in whatever form it is
 //! stored.
+//!
+//! *Absent.* `-w json` and `--hex`, with which a command prints the stored bytes.
 
 use std::borrow::Cow;
 

@@ -75,6 +75,7 @@ enum Cause {
     TooManyOperations,
     PrefixLimit,
     Quota,
+    Denied,
     Other,
 }
 
@@ -113,8 +114,9 @@ impl Run<'_> {
         let mut changes = Vec::from_iter(&self.plan.changes);
         if self.limits.fit(self.plan) {
             match self.commit(&changes).await {
-                Err((cause, _)) if cause != Cause::Other && !self.limits.is_atomic => {}
-                result => return result,
+                result @ (Ok(()) | Err((Cause::Denied | Cause::Other, _))) => return result,
+                result if self.limits.is_atomic => return result,
+                Err(_) => {}
             }
         }
         let stage = |change: &Change<'_>| (change.action != Action::Delete, change.grows);
@@ -223,13 +225,16 @@ impl Run<'_> {
         );
         match (cause, &self.plan.source.origin) {
             (Cause::Other, _) => "it is safe to repeat the command".to_owned(),
-            _ if self.limits.is_atomic => "--atomic allows only one transaction".to_owned(),
+            (Cause::Denied, _) => {
+                "select only keys that your roles may write, or log in as another user".to_owned()
+            }
             // The compaction would remove the only copy of the wanted values.
             (Cause::Quota, Origin::History(wanted)) => format!(
                 "first save the wanted keys with \"ctl export --rev {wanted}\" and the same \
                  selection; then {free}; then import that file"
             ),
             (Cause::Quota, _) => format!("{free}; then repeat the command"),
+            _ if self.limits.is_atomic => "--atomic allows only one transaction".to_owned(),
             _ => "raise the limit or select fewer keys, and repeat the command".to_owned(),
         }
     }
@@ -269,6 +274,7 @@ fn cause_of(error: &RequestError) -> Cause {
         Some(_) => Cause::PrefixLimit,
         None if Rejected::LeaseNotFound.is(message) => Cause::Keys(Skip::LeaseEnded),
         None if Rejected::TooManyOps.is(message) => Cause::TooManyOperations,
+        None if Rejected::PermissionDenied.is(message) => Cause::Denied,
         None if error.is_too_large() => Cause::Keys(Skip::TooLarge),
         None => Cause::Other,
     }

@@ -100,7 +100,7 @@ fn load(call: &Call) -> Outcome<(Source, i64)> {
             add(&row.key[reader.selection.prefix.len()..], row.value, row.has_lease)?;
         }
     } else {
-        directory::read(path, &mut |rest, value| add(rest, value, false))?;
+        directory::read(path, deletes, &mut |rest, value| add(rest, value, false))?;
     }
     if deletes && is_empty {
         return Err(invalid(format!(
@@ -127,7 +127,8 @@ fn destination(call: &Call, exported: Option<&Bytes>, deletes: bool) -> Outcome<
         None => return Err(bad_args("a directory needs --prefix, such as --prefix /app/")),
     };
     // Without the slash, `/app` would put `mode` at `/appmode`, and prune `/apples`.
-    let needs_slash = exported.is_none_or(|exported| deletes && exported.ends_with(b"/"));
+    let is_directory = |exported: &Bytes| exported.last().is_none_or(|last| *last == b'/');
+    let needs_slash = exported.is_none_or(|exported| deletes && is_directory(exported));
     if deletes && prefix.is_empty() {
         Err(bad_args("--prune needs a prefix that is not empty"))
     } else if needs_slash && !prefix.ends_with(b"/") {

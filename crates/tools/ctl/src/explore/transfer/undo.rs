@@ -35,12 +35,16 @@ async fn run(call: &mut Call) -> Outcome<Outcome> {
         return Err(bad_args("name the revision to go back to with --rev; history shows them"));
     }
     let target = Target::connect(call).await?;
-    let unreadable = |status: Status| match Rejected::Compacted.is(status.message()) {
-        true => fail(format!(
+    let unreadable = |status: Status| match Rejected::of(status.message()) {
+        Some(Rejected::Compacted) => fail(format!(
             "nothing was changed: revision {revision} has been compacted; pass a later --rev, or \
              use \"quorate backup undo\""
         )),
-        false => failed(status),
+        Some(Rejected::FutureRevision) => fail(format!(
+            "nothing was changed: the cluster has not reached revision {revision}; history shows \
+             the revisions of a key"
+        )),
+        _ => failed(status),
     };
     let past =
         target.explorer.spans(selection.spans(), revision, false).await.map_err(unreadable)?;
