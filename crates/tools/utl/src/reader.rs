@@ -1,5 +1,5 @@
-//! Reads the parts of a data directory for `inspect` and `rescue`: the log, the snapshot files and
-//! the rows of a database.
+//! Reads the parts of a data directory for `inspect` and `rescue`: the log, the snapshot files, the
+//! side files and the rows of a database.
 //!
 //! *Invariants.* Nothing is written. Damage does not end the reading: each damaged spot adds one
 //! line to `damage`, and the other parts are still read.
@@ -15,6 +15,7 @@ use cli::failure::{Failure, Outcome};
 use proto::etcdserverpb::AlarmMember;
 use proto::raftpb::Snapshot;
 use storage::bolt::{self, View};
+use storage::datadir::DataDir;
 use storage::disk::Real;
 use storage::snap::Snapshots;
 use storage::wal::{self, Salvaged};
@@ -69,6 +70,19 @@ pub(crate) fn snapshots(
         }
     }
     Ok(intact)
+}
+
+/// One line for each damaged side file that can keep a member from starting. A member replaces or
+/// ignores the others.
+pub(crate) fn side_files(dir: &DataDir) -> impl Iterator<Item = String> {
+    let errors = [
+        worker::contradiction::read(&Real, dir).err(),
+        worker::join_record::read(&Real, dir).err(),
+        worker::origin::read(&Real, dir).err(),
+        worker::removal::read(&Real, dir).err(),
+        worker::stamps::read(&Real, dir).err(),
+    ];
+    errors.into_iter().flatten().map(|error| error.to_string())
 }
 
 /// Adds the line of a failure to `damage`, unless another part has met the same spot.

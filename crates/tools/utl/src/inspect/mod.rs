@@ -85,6 +85,7 @@ pub(super) fn inspect(call: &Call, at: &Path) -> Outcome<Report> {
                 report.damage.push(format!("{}: there is no database", file.display()));
             }
             report.compare();
+            report.damage.extend(reader::side_files(&dir));
         }
         PathKind::Log(dir) => report.log(&dir, None)?,
         PathKind::Segment(file) => report.log(parent(&file), Some(&file))?,

@@ -105,6 +105,20 @@ fn damage_is_reported_together_with_the_intact_parts() {
 }
 
 #[test]
+fn a_damaged_side_file_that_stops_a_start_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = restored(dir.path());
+    let in_member = ["auto-join", "contradicted", "origin", "wal/stamps.json", "wal/stamps.tmp"];
+    let files = in_member.map(|name| data.join("member").join(name));
+    for file in files.into_iter().chain([data.join("removed")]) {
+        std::fs::write(&file, "{").unwrap();
+        let [line] = &report(&data).damage[..] else { panic!("{file:?} needs one line") };
+        assert!(line.starts_with(&format!("{}: cannot read: ", file.display())), "{line}");
+        std::fs::remove_file(&file).unwrap();
+    }
+}
+
+#[test]
 fn a_log_that_lost_its_end_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let data = restored(dir.path());
