@@ -246,7 +246,7 @@ mod tests {
     #[tokio::test]
     async fn only_the_metrics_of_the_asked_member_count() {
         with_member(<_>::default(), async |api| {
-            let read = |text: &str, id| read_metrics(text.as_bytes(), &api, MemberId(id));
+            let read = |text: &str, id| read_metrics(text.as_bytes(), api, MemberId(id));
             let follower = read(FOLLOWER, 10).unwrap();
             let status = follower.status.unwrap();
             assert_eq!((&*status.version, status.db_size_quota), ("3.5.21", 1 << 31));
