@@ -64,6 +64,8 @@ browserTest("a draft survives a restart of quorate console", async ({ open, star
   // The new link is opened in the same tab, and then in another.
   for (const tab of [page, await page.context().newPage()]) {
     await cluster.stopConsoles();
+    // The same cluster has more endpoints each time.
+    flags.push(`--endpoints=${cluster.member(0).url.replace("127.0.0.1", "localhost")}`);
     const { base, secret } = await cluster.startConsole({ flags });
     await button(page, "Save").click();
     await page.getByRole("heading", { name: "Open a new link" }).waitFor();
@@ -77,4 +79,12 @@ browserTest("a draft survives a restart of quorate console", async ({ open, star
   assert.doesNotMatch(stores + page.url(), /unsaved|secret/);
   await press(page, "Save");
   assert.equal(await cluster.api.get("/draft"), "stored unsaved");
+
+  // Another cluster gets a new page.
+  await press(page, "Edit");
+  await cluster.stopConsoles();
+  const other = await (await start()).startConsole({ flags: flags.slice(0, 1) });
+  await page.goto(`${other.base}#secret=${other.secret}`);
+  await closed(page);
+  await waitForText(page, ["This key does not exist"]);
 });

@@ -7,6 +7,7 @@ import { append, press } from "./harness/keys.ts";
 
 const WINDOWS = [
   { width: 360, height: 740, hasLargeText: false },
+  { width: 360, height: 740, hasLargeText: true },
   { width: 1280, height: 800, hasLargeText: false },
   { width: 1280, height: 800, hasLargeText: true },
 ];
@@ -70,7 +71,8 @@ for (const { hasLargeText, ...viewport } of WINDOWS) {
       await show(page, view, cluster.api);
       await check(view.name);
     }
-    await go(page, "#/access");
+    await go(page, "#/access?user=alice");
+    await check("user");
     await ask(page, "New user…");
     await check("new-user");
     await press(page, "Cancel");

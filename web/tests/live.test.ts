@@ -69,7 +69,7 @@ browserTest("changes resume after an outage, and a compaction is reported", asyn
   await expectKeys(page, ["a"]);
   await duringOutage(() => api.put("b", ""));
   await expectKeys(page, ["b", "a"]);
-  assert.doesNotMatch(await contentText(page), /missing/);
+  assert.doesNotMatch(await contentText(page), /missing|earlier state/);
 
   await duringOutage(async () => {
     for (const key of ["lost", "lost", "c"]) await api.put(key, "");
@@ -100,6 +100,19 @@ browserTest(
     await waitForText(page, ["/new/24", "has gone back to an earlier state"]);
   },
 );
+
+browserTest("the watch follows quorate console away from a member that hangs", async (tools) => {
+  const cluster = await tools.start({ size: 3 });
+  const leader = await cluster.leader();
+  cluster.members.sort((a, b) => Number(a === leader) - Number(b === leader));
+  // Without pings, nothing else would end the watch.
+  const site = await cluster.startConsole({ flags: ["--keepalive-time=0"] });
+  const page = await tools.open(site, "#/live");
+  await waitForText(page, ["No changes yet"]);
+  cluster.member(0).program.setFrozen(true);
+  await leader.api.put("/after", "");
+  await waitForText(page, ["/after"]);
+});
 
 browserTest("changes catch up on more than the largest response", async (tools) => {
   const cluster = await tools.start();

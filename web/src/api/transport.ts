@@ -24,6 +24,8 @@ export const connection = createStore({
   /** Whether the member leaves the regular request for its status unanswered. */
   isSilent: false,
   hasNoLeader: false,
+  /** Increases when `quorate console` has turned to another member. */
+  failovers: 0,
   /** Increases after a login or a reconnection. Loads that failed are then repeated. */
   epoch: 0,
 });

@@ -11,13 +11,23 @@ import { session, setMemberEndpoint } from "../lib/session.ts";
 /** etcd sends each read of a user or a role through its log. */
 const REFRESH_MS = 30_000;
 
+let last: { session: string; identity: string } | undefined;
+
+/** A new link may lead to another cluster or user, who must not get the page of the old one. */
+function noteIdentity(cluster: bigint, user: string) {
+  const identity = `${cluster} ${user}`;
+  const isOther = !!last && last.session !== credentials.session && last.identity !== identity;
+  last = { session: credentials.session, identity };
+  session.update({ user, visitor: session.get().visitor + Number(isOther) });
+}
+
 /** Only the cluster knows the user's name if a certificate or a flag identifies the user. */
 async function identify(signal: AbortSignal) {
   try {
     const { user: named, is_auth_enabled, header, members } = await api.overview({}, signal);
     // After a restart, `quorate console` cannot tell whose token of etcd the browser has.
     const user = named || (is_auth_enabled ? session.get().loginName : "");
-    session.update({ user });
+    noteIdentity(header.cluster_id, user);
     // etcdctl cannot use the address of an HTTP proxy.
     const url = members.find(({ member }) => member.ID === header.member_id)?.member.clientURLs[0];
     if (url && session.get().mode === "member" && connection.get().isProxied)

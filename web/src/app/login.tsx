@@ -32,7 +32,8 @@ export function SessionGate() {
       <p>This browser has no session with the console. Each link works only once.</p>
       <p>
         Press <kbd>Enter</kbd> in the terminal that runs <code>quorate console</code>, and open the
-        link that it prints. If you do not reload this tab, it keeps your unsaved work.
+        link that it prints. If you do not reload this tab, it keeps your unsaved work for the same
+        cluster and user.
       </p>
     </Gate>
   );

@@ -1,5 +1,5 @@
 // The banners that every page shows for alarms, a silent member and a lost quorum.
-import { useEffect } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { api, toApiError } from "../api/index.ts";
 import { connection, requireLeader } from "../api/transport.ts";
 import { useBackgroundLoad, useIsOverdue, useLoad } from "../lib/load.ts";
@@ -10,11 +10,18 @@ import { Notice } from "../ui/index.ts";
 
 const REFRESH_MS = 5000;
 
+interface Status {
+  alarms: string[];
+  leader?: bigint;
+  member?: bigint;
+}
+
 /** The status comes first, because listing the alarms needs a quorum and adds to the log. */
-async function readStatus(signal: AbortSignal): Promise<{ alarms: string[]; leader?: bigint }> {
+async function readStatus(signal: AbortSignal): Promise<Status> {
   try {
-    const { errors, leader } = await api.status({}, signal);
-    return { alarms: errors.flatMap((error) => /alarm:\s*(\w+)/.exec(error)?.[1] ?? []), leader };
+    const { errors, leader, header } = await api.status({}, signal);
+    const alarms = errors.flatMap((error) => /alarm:\s*(\w+)/.exec(error)?.[1] ?? []);
+    return { alarms, leader, member: header.member_id };
   } catch (thrown) {
     // Some versions of etcd report their status only to root.
     if (toApiError(thrown).kind !== "refused") throw thrown;
@@ -41,9 +48,15 @@ export function NoQuorum() {
 export function StatusBanners() {
   const { data, error, isLoading } = useBackgroundLoad(readStatus, REFRESH_MS);
   const isSilent = useIsOverdue(isLoading) || error?.kind === "unavailable";
-  const { user } = useSession();
+  const { user, mode } = useSession();
   const hasNoLeader = useHasNoLeader(isSilent && !user) || (!isSilent && data?.leader === 0n);
-  useEffect(() => connection.update({ isSilent, hasNoLeader }), [isSilent, hasNoLeader]);
+  const member = useRef(data?.member);
+  useEffect(() => {
+    const hasMoved = mode === "local" && !!member.current && member.current !== data?.member;
+    member.current = data?.member;
+    const failovers = connection.get().failovers + Number(hasMoved);
+    connection.update({ isSilent, hasNoLeader, failovers });
+  }, [isSilent, hasNoLeader, data?.member]);
   const { page } = useRoute();
   return (
     <>

@@ -2,6 +2,7 @@
 import { bool, list, message, text } from "../api/decode.ts";
 import { api, toApiError } from "../api/index.ts";
 import { call, connection, credentials, getJson } from "../api/transport.ts";
+import { refreshBackground } from "./load.ts";
 import { quote } from "./shell.ts";
 import { readItem, writeItem } from "./storage.ts";
 import { createStore, useStore } from "./store.ts";
@@ -17,7 +18,7 @@ export interface Session {
   user: string;
   /** The name that was entered in the login form, if any. */
   loginName: string;
-  /** Increases when another user takes over the tab. The pages then forget what they hold. */
+  /** Increases when the tab gets another user or cluster. The pages then forget what they hold. */
   visitor: number;
 }
 
@@ -97,10 +98,10 @@ function restoreLocalSession() {
   if (!token) return connection.update({ needsSession: true });
   if (token === credentials.session) return;
   credentials.session = token;
-  // The command names the cluster and the user of the flags.
-  const { command: previous, visitor } = session.get();
-  session.update({ endpoints, command, visitor: visitor + Number(command !== previous) });
+  session.update({ endpoints, command });
   unlock();
+  // The identity shows whether the new session has the same cluster and user.
+  refreshBackground();
 }
 
 function unlock() {

@@ -1,12 +1,13 @@
 // Shows the changes under a prefix as they happen.
 import { useEffect, useState } from "preact/hooks";
-import { api, toApiError, type WatchResponse } from "../api/index.ts";
-import { credentials, noteError } from "../api/transport.ts";
+import { api, toApiError, type RangeRequest, type WatchResponse } from "../api/index.ts";
+import { connection, credentials, noteError } from "../api/transport.ts";
 import { prefixRange, showBytes } from "../lib/bytes.ts";
 import { formatCount, plural } from "../lib/format.ts";
 import { useRights } from "../lib/rights.ts";
 import { hrefWith, setParams, useRoute } from "../lib/router.ts";
 import { useSession } from "../lib/session.ts";
+import { useStore } from "../lib/store.ts";
 import { Command, Empty, Failure, Field, Loading, Notice, Panel } from "../ui/index.ts";
 import { ChangeTable } from "./change-table.tsx";
 import { PauseButton, PrefixField, StreamBadge } from "./controls.tsx";
@@ -15,20 +16,28 @@ import { useStream, type Stream } from "./stream.ts";
 
 /** The table is drawn at this interval, however fast the changes arrive. */
 const DRAW_MS = 250;
+const SAMPLE_KEYS = 100;
 
 /** The feed outlives the page, so that its rows are still there after a look at a key. */
 let current: { subject: string; feed: Feed } | undefined;
 
 async function* watch(prefix: Uint8Array, feed: Feed, signal: AbortSignal) {
-  const { lastPut, nextRevision } = feed;
-  const start = { start_revision: nextRevision, progress_notify: true, fragment: true };
-  if (lastPut) {
-    const request = { key: lastPut.key, revision: lastPut.revision, serializable: true };
-    // The watch itself shows a compaction, a revision in the future, and any outage.
-    const stored = await api.range(request, signal).catch(() => undefined);
-    if (stored) feed.verify(lastPut, stored.kvs[0]);
+  const range = prefixRange(prefix);
+  const read = (request: RangeRequest) => api.range({ ...request, serializable: true }, signal);
+  for (const { request, agrees } of feed.witnesses()) {
+    const response = await read(request).catch((thrown: unknown) => {
+      const error = toApiError(thrown);
+      if (error.isTransient || signal.aborted) throw error;
+      // The watch itself shows a compaction, a revision in the future, and a refusal.
+    });
+    if (response && !agrees(response)) feed.isRewound = true;
   }
-  yield* api.watch({ ...prefixRange(prefix), ...start }, signal);
+  if (feed.nextRevision === 0) {
+    const request = { ...range, keys_only: true, limit: SAMPLE_KEYS };
+    feed.begin({ request, response: await read(request) });
+  }
+  const start = { start_revision: feed.nextRevision, progress_notify: true, fragment: true };
+  yield* api.watch({ ...range, ...start }, signal);
 }
 
 function useWatch(prefix: Uint8Array, feed: Feed, mayRead: boolean): Stream {
@@ -46,7 +55,9 @@ function useWatch(prefix: Uint8Array, feed: Feed, mayRead: boolean): Stream {
       throw noteError(toApiError(thrown), credentials.token);
     }
   };
-  return useStream(open, receive, [feed, mayRead]);
+  // After a failover, the open watch is still with the member that hangs.
+  const { failovers } = useStore(connection);
+  return useStream(open, receive, [feed, mayRead, failovers]);
 }
 
 export function Changes() {

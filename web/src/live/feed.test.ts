@@ -1,7 +1,7 @@
 // Tests where a watch resumes, and what the feed of changes keeps.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { watchResponse } from "../api/etcd.ts";
+import { rangeResponse, watchResponse } from "../api/etcd.ts";
 import { Feed, filtered, MAX_KEY_BYTES, MAX_ROWS, MAX_VALUE_BYTES } from "./feed.ts";
 
 function receive(feed: Feed, revision: number, response: object) {
@@ -29,6 +29,27 @@ test("a watch resumes after the last change that it has delivered", () => {
   assert.deepEqual([feed.nextRevision, feed.isRewound], [61, true]);
   // The restored cluster overtakes the old one.
   receive(feed, 65, puts(61, 5));
+  assert.ok(feed.isRewound);
+});
+
+test("a restore shows in the term, in a deletion, or in the sample of a quiet prefix", () => {
+  const stored = (mod_revision: number) =>
+    rangeResponse({ header: { revision: 7 }, count: 1, kvs: [{ key: btoa("k"), mod_revision }] });
+  const feed = new Feed();
+  feed.begin({ request: { key: Uint8Array.of(0) }, response: stored(2) });
+  receive(feed, 0, { created: true, header: { revision: 7, raft_term: 5 } });
+  receive(feed, 9, {});
+  const [sample] = feed.witnesses();
+  assert.equal(sample?.request.revision, 9);
+  assert.deepEqual([sample.agrees(stored(2)), sample.agrees(stored(6))], [true, false]);
+
+  receive(feed, 10, { events: [{ type: "DELETE", kv: { key: btoa("k"), mod_revision: 10 } }] });
+  const [deletion] = feed.witnesses();
+  assert.equal(deletion?.request.revision, 10);
+  assert.deepEqual([deletion.agrees(rangeResponse({})), deletion.agrees(stored(2))], [true, false]);
+
+  assert.ok(!feed.isRewound);
+  receive(feed, 0, { created: true, header: { revision: 20, raft_term: 2 } });
   assert.ok(feed.isRewound);
 });
 

@@ -1,6 +1,6 @@
 // The recent changes under a prefix. Its memory is bounded, whatever the rate and size of changes.
 import { ApiError, errorFromBody } from "../api/error.ts";
-import type { KeyEvent, KeyValue, WatchResponse } from "../api/index.ts";
+import type { KeyEvent, RangeRequest, RangeResponse, WatchResponse } from "../api/index.ts";
 import { showBytes, startsWith } from "../lib/bytes.ts";
 
 export const MAX_ROWS = 300;
@@ -38,6 +38,30 @@ function kindOf({ type, kv }: KeyEvent): Change["kind"] {
   return kv.version === 1 ? "create" : "update";
 }
 
+/** A read of the first keys with the prefix, from before the first watch. */
+interface Sample {
+  request: RangeRequest;
+  response: RangeResponse;
+}
+
+/** A read of the past, and whether its answer agrees with what the feed has seen. */
+interface Witness {
+  request: RangeRequest;
+  agrees: (response: RangeResponse) => boolean;
+}
+
+function witnessOf({ key, revision, kind, value, valueSize }: Change): Witness {
+  const agrees = ({ kvs: [stored] }: RangeResponse) => {
+    if (kind === "delete") return !stored;
+    const isSame = stored?.mod_revision === revision && stored.value.length === valueSize;
+    return isSame && startsWith(stored.value, value);
+  };
+  return { request: { key, revision }, agrees };
+}
+
+const outline = ({ count, kvs }: RangeResponse) =>
+  [count, ...kvs.map(({ key, mod_revision }) => `${key.toHex()} ${mod_revision}`)].join();
+
 /** Keeps the newest `MAX_ROWS`. A list grows to twice that before it is cut, which is cheap. */
 function append(changes: Change[], change: Change) {
   if (changes.push(change) >= 2 * MAX_ROWS) changes.splice(0, MAX_ROWS);
@@ -53,12 +77,14 @@ export class Feed {
   missed: { from: number; to: number } | undefined;
   /** Set once the member is found to lack changes that were already received. */
   isRewound = false;
-  /** The newest change that wrote a value. */
-  lastPut: Change | undefined;
   filter: Filter = { text: "", kind: "" };
   /** Both are oldest first. Matches are kept apart, so that a busy key does not push them out. */
   private readonly all: Change[] = [];
   private readonly matches: Change[] = [];
+  private header: WatchResponse["header"] | undefined;
+  private sample: Sample | undefined;
+  private lastPut: Change | undefined;
+  private lastDeletion: Change | undefined;
   /** The changes of `nextRevision` that earlier fragments had, and those that a new watch repeats. */
   private partial = 0;
   private repeated = 0;
@@ -75,7 +101,10 @@ export class Feed {
     if (response.canceled) {
       throw errorFromBody({ message: response.cancel_reason || "the watch was cancelled" });
     }
-    this.isRewound ||= header.revision < this.nextRevision - 1;
+    const { cluster_id, raft_term } = this.header ?? header;
+    const isOtherLog = header.cluster_id !== cluster_id || header.raft_term < raft_term;
+    this.isRewound ||= (created && isOtherLog) || header.revision < this.nextRevision - 1;
+    if (created) this.header = header;
     if (created) this.repeated = this.partial;
     for (const event of events) {
       this.moveTo(event.kv.mod_revision);
@@ -88,10 +117,22 @@ export class Feed {
     this.moveTo((isCurrent ? header.revision : (events.at(-1)?.kv.mod_revision ?? 0)) + 1);
   }
 
-  /** Compares `lastPut` with what the store has at its revision, which a restore may have reused. */
-  verify({ revision, value, valueSize }: Change, stored: KeyValue | undefined) {
-    const isSame = stored?.mod_revision === revision && stored.value.length === valueSize;
-    this.isRewound ||= !isSame || !startsWith(stored.value, value);
+  /** Makes the first watch begin after the sample. */
+  begin(sample: Sample) {
+    this.sample = sample;
+    this.moveTo(sample.response.header.revision + 1);
+  }
+
+  /** A restored cluster reuses revisions, and may have passed ours before the watch resumes. */
+  witnesses(): Witness[] {
+    const changes = [this.lastPut, this.lastDeletion].flatMap((it) => (it ? witnessOf(it) : []));
+    if (!this.sample) return changes;
+    const { request, response } = this.sample;
+    // Without a change, the sample holds for every revision so far.
+    const revision =
+      this.received || this.missed ? response.header.revision : this.nextRevision - 1;
+    const agrees = (now: RangeResponse) => outline(now) === outline(response);
+    return [...changes, { request: { ...request, revision }, agrees }];
   }
 
   private moveTo(revision: number) {
@@ -113,7 +154,8 @@ export class Feed {
       valueSize: value.length,
     };
     this.partial++;
-    if (change.kind !== "delete" && key.length <= MAX_KEY_BYTES) this.lastPut = change;
+    if (key.length <= MAX_KEY_BYTES)
+      this[change.kind === "delete" ? "lastDeletion" : "lastPut"] = change;
     append(this.all, change);
     if (!matches(this.filter, change.kind, change.key)) return;
     this.matched++;

@@ -36,7 +36,8 @@ const TITLES: Record<ErrorKind, string> = {
 };
 
 function sentence(message: string): string {
-  return message.charAt(0).toUpperCase() + message.slice(1).replace(/\.?$/, ".");
+  // A message may begin with a URL.
+  return message.replace(/^(?!\w+:\/\/)./, (first) => first.toUpperCase()).replace(/\.?$/, ".");
 }
 
 interface FailureProps {

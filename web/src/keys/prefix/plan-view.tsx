@@ -103,6 +103,12 @@ export function PlanView({ plan }: Props) {
         {leased > 0 && !plan.dropsLeases && `${plural(leased, "key")} will keep the lease. `}
         Keys that change after this preview, at revision {plan.revision}, are left as they are.
       </p>
+      {isDelete && total > 0 && (
+        <p class="muted">
+          Keys with a lease, such as held locks, are deleted too. Undo skips them unless you include
+          them.
+        </p>
+      )}
       {conflicts.length > 0 && (
         <Notice tone="warning">
           {plural(conflicts.length, "new name is", "new names are")} taken.{" "}
