@@ -62,6 +62,8 @@ func TestCtlRegister(t *testing.T) {
 			if listed(h) != lease {
 				t.Error("a deletion has replaced the lease")
 			}
+			fixture.MustPut(t, client, key, "a value that would never expire")
+			listed(h)
 			m.Kill()
 			if err := m.Spawn(); err != nil {
 				t.Fatal(err)
@@ -136,8 +138,13 @@ func TestCtlRegisterFailsOnMistakes(t *testing.T) {
 		if code, text := h.wait(); code == 0 || !strings.Contains(text, wanted) {
 			t.Errorf("%q: exit %d, %s", args, code, text)
 		}
+		for line := range h.lines {
+			t.Errorf("%q prints %q", args, line)
+		}
 	}
 	fails("takes a key, a value", "k")
+	fails("the value is empty", "k", "")
+	fails("the key ends with /", "web/", "v")
 	fails("--ttl must be at least 1", "k", "v", "--ttl=0")
 	fails("--check-interval needs a check", "k", "v", "--check-interval=1s")
 	fails("--check-timeout must be above 0", "k", "v", "true", "--check-timeout=0")

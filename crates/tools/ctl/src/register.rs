@@ -8,7 +8,7 @@
 //! ```
 //!
 //! *Invariants.* The key is only ever removed with its lease. So a put that arrives late cannot
-//! list it again, and a process that has taken over the key keeps it.
+//! list it again, and a process that has taken over the key with its own lease keeps it.
 //!
 //! *Absent.* A deadline for the renewals. A lease can outlast an outage of the cluster, and
 //! replacing it would briefly remove every instance of a service.
@@ -21,6 +21,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use base::go;
+use bytes::Bytes;
 use cli::child::{self, exit_reason, start_reason};
 use cli::command::{Arg, Call, Command, Group};
 use cli::failure::{Outcome, bad_args, fail};
@@ -29,7 +30,7 @@ use cli::output::{print_line, report};
 use proto::Rejected;
 use proto::etcdserverpb as pb;
 use rpc::status::Cause;
-use rpc::{Lost, Renewer, queue};
+use rpc::{Lost, Renewer, Watch};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpid};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -68,6 +69,12 @@ async fn run(call: &mut Call) -> Outcome {
     let [key, value, words @ ..] = &call.args.clone()[..] else {
         return Err(bad_args("register takes a key, a value and an optional check as arguments"));
     };
+    // An unset variable in a script would list an address that leads nowhere.
+    if value.is_empty() || key.ends_with(b"/") {
+        return Err(bad_args(
+            "the value is empty or the key ends with /; give the address in both",
+        ));
+    }
     let ttl = call.values.int(TTL.name);
     if ttl <= 0 {
         return Err(bad_args("--ttl must be at least 1"));
@@ -84,7 +91,7 @@ async fn run(call: &mut Call) -> Outcome {
     let settings = global::settings(call)?;
     let client = Client::connect_unbounded(&settings).await?;
     let (time_max, lease) = (settings.command_timeout, Cell::new(None));
-    let listing = Listing { client, key, value, ttl, time_max, lease };
+    let listing = Listing { client, key, value, ttl, time_max, lease, is_listed: Cell::new(false) };
     let mut interrupts = Interrupts::new()?;
     let (sender, health) = watch::channel(words.is_empty());
     let ended = tokio::select! {
@@ -105,6 +112,8 @@ struct Listing<'a> {
     /// The time limit of one request.
     time_max: Duration,
     lease: Cell<Option<i64>>,
+    /// Whether "registered" is the last line of the output.
+    is_listed: Cell<bool>,
 }
 
 impl Listing<'_> {
@@ -140,23 +149,34 @@ impl Listing<'_> {
         Ok(())
     }
 
-    /// Writes the key, and writes it again after each deletion.
+    /// Writes the key, and writes it again whenever it is left without a lease.
     async fn put(&self, lease: i64) -> Result<Infallible, RequestError> {
         let (key, value) = (self.key.to_vec().into(), self.value.to_vec().into());
         let request = pb::PutRequest { key, value, lease, ..Default::default() };
         loop {
             let put = self.persist(|| self.client.send_repeatable(&rpc::kv::PUT, &request)).await?;
+            self.is_listed.set(true);
             // A closed standard output is no reason to take a service out.
             let _ = print_line("registered");
             let next = put.header.map_or(0, |header| header.revision) + 1;
-            if let Err(failure) =
-                queue::wait_for_deletion(&self.client.cluster, self.key, next).await
-            {
+            if let Err(failure) = self.wait_for_loss(next).await {
                 let error = RequestError::from(failure);
                 report(format!("Warning: a deletion of the key will not be noticed: {error}"));
                 return pending().await;
             }
         }
+    }
+
+    /// Waits until the key is deleted or written without a lease, at revision `from` or later, or a
+    /// compaction may have hidden that. A key without a lease would stay listed for ever.
+    async fn wait_for_loss(&self, from: i64) -> Result<(), rpc::Failure> {
+        let mut watch =
+            Watch::range(&self.client.cluster, self.key.to_vec().into(), Bytes::new(), from);
+        while let Some(response) = watch.next().await?
+            && response.events.iter().flat_map(|event| &event.kv).all(|pair| pair.lease != 0)
+        {
+        }
+        Ok(())
     }
 
     /// Repeats a request for as long as its error may pass without another command line.
@@ -193,7 +213,9 @@ impl Listing<'_> {
         if let Some(error) = revoked.err().filter(|it| !Rejected::LeaseNotFound.is(it.message())) {
             return Err(fail(format!("the key may stay listed until its lease expires: {error}")));
         }
-        let _ = print_line("withdrawn");
+        if self.is_listed.take() {
+            let _ = print_line("withdrawn");
+        }
         Ok(())
     }
 }
