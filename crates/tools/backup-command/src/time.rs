@@ -31,7 +31,7 @@ pub(crate) fn parse(text: &str, now: Timestamp, local: LocalZone<'_>) -> Result<
     let text = text.trim().to_ascii_lowercase();
     let (at, zone) = if text == "now" {
         (now, None)
-    } else if let Some(seconds) = text.strip_prefix('@') {
+    } else if let Some(seconds) = text.strip_prefix('@').filter(|it| starts_with_digit(it)) {
         let at = strtime::parse("%s%.f", seconds).and_then(|parsed| parsed.to_timestamp());
         (at.map_err(|_| "after @, write the seconds since 1970, such as @1797602585")?, None)
     } else if let Some(length) = text.strip_suffix("ago") {
@@ -52,9 +52,15 @@ pub(crate) fn parse(text: &str, now: Timestamp, local: LocalZone<'_>) -> Result<
     Ok(Time { unix_ms: u64::try_from(at.as_millisecond()).map_err(|_| TOO_EARLY)?, zone })
 }
 
+/// jiff would also take a sign before a number, and the ISO 8601 form of a length.
+fn starts_with_digit(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_digit())
+}
+
 /// Parses `1h30m`, `1.5h` or `2 hours 5 minutes`. jiff would also take a time of day for a length.
 fn duration(text: &str) -> Option<SignedDuration> {
-    let span: Span = text.trim().parse().ok().filter(|_| !text.contains([':', '-']))?;
+    let span: Span =
+        text.trim().parse().ok().filter(|_| starts_with_digit(text) && !text.contains(':'))?;
     span.to_duration(SpanRelativeTo::days_are_24_hours()).ok().filter(|it| !it.is_negative())
 }
 
@@ -95,9 +101,9 @@ fn absolute(
 fn time_of_day(text: &str) -> Result<civil::Time, String> {
     // jiff would take a bare number, such as a revision, for a time too.
     let (hour, rest) = text.split_once(':').ok_or(FORMS)?;
-    format!("{hour:0>2}:{rest}")
-        .parse()
-        .map_err(|_| format!("{text} is not a time of day; write 00:00 to 23:59:59"))
+    // jiff would read a leap second as the second before it.
+    let time = format!("{hour:0>2}:{rest}").parse().ok().filter(|_| !rest.contains(":60"));
+    time.ok_or_else(|| format!("{text} is not a time of day; write 00:00 to 23:59:59"))
 }
 
 /// Parses `z`, `utc`, `+01`, `+0100`, `+01:00` or `utc+01:00`.
