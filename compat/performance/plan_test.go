@@ -18,6 +18,7 @@ import (
 	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
 	"quorate/compat/internal/measure"
+	"quorate/compat/internal/observe"
 	"quorate/compat/internal/page"
 )
 
@@ -28,8 +29,13 @@ func TestMeasurePlan(t *testing.T) {
 	costs := map[int]map[string][]float64{keys / 10: {}, keys: {}}
 	for range rounds {
 		for size, all := range costs {
-			for step, cost := range planCosts(t, size) {
-				all[step] = append(all[step], cost.Seconds())
+			// A subtest removes its files when it ends.
+			if !t.Run(fmt.Sprint(size), func(t *testing.T) {
+				for step, cost := range planCosts(t, size) {
+					all[step] = append(all[step], cost.Seconds())
+				}
+			}) {
+				return
 			}
 		}
 	}
@@ -61,8 +67,8 @@ func planCosts(t *testing.T, keys int) map[string]time.Duration {
 	}
 	// settle waits for the upload, so that its CPU counts for the step that has caused it.
 	settle := func() {
-		revision := fmt.Sprint("--revision=", fixture.MustGet(t, client, "none").Header.Revision)
-		expect.Eventually(t, "the backup is current", func() bool { return command("backup", "get", "none", revision).Run() == nil })
+		revision := float64(fixture.MustGet(t, client, "none").Header.Revision)
+		expect.Eventually(t, "the backup is current", func() bool { return observe.Scrape(m)["quorate_backup_restorable_revision"] >= revision })
 	}
 	run := func(step string, args ...string) {
 		before, cmd := measure.CPUTime(t, m), command(args...)
