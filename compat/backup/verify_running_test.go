@@ -2,10 +2,12 @@ package backup
 
 import (
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/fixture"
 )
 
 // TestVerifyComparesWithTheRunningCluster writes after the only hash that the cluster has recorded.
@@ -22,12 +24,19 @@ func TestVerifyComparesWithTheRunningCluster(t *testing.T) {
 	}
 	prints("is verified up to revision 1.", verify...)
 	revision := d.write("new")
-	prints("add --endpoints", verify...)
+	prints("add --compare-cluster", verify...)
 
 	reach := fmt.Sprint("up to revision ", revision)
 	own := append(verify, "--endpoints", d.Members[0].Endpoint())
 	prints("is verified "+reach, own...)
 	prints(fmt.Sprint(`"compared_revision":`, revision), append(own, "-w", "json")...)
+
+	// A shell that has the variable cannot use the flag.
+	cmd := exec.Command(fixture.OwnTools(t).Ours, append(verify, "--compare-cluster")...)
+	cmd.Env = append(harness.CleanEnv(), "ETCDCTL_ENDPOINTS="+d.Members[0].Endpoint())
+	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), reach) {
+		t.Errorf("%v: %s", err, out)
+	}
 
 	// Another cluster is no damage of the backup.
 	foreign := append(verify, "--endpoints", other.Members[0].Endpoint())

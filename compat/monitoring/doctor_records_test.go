@@ -105,6 +105,20 @@ func doctorRules(d *doctorCase) {
 	d.restart(odd, "--limits="+limits[0])
 }
 
+// doctorBackupKeys lets the members encrypt to different keys, and then to one.
+func doctorBackupKeys(d *doctorCase) {
+	d.prepare(2, "--backup-to=file://"+d.t.TempDir())
+	const public = "age1n5yl688nh5tkkh6furrfq6tpdadtcpdn43c8h99nmahmssp3de9scpw9xj"
+	const other = "age1whlnxun7cndth7vq7ykjz2gvr598skjc4wdq9q6pruk4ug9es3psh5efcu"
+	file := fixture.WriteFile(d.t, filepath.Join(d.t.TempDir(), "key"), other)
+	for i, key := range []string{public, file} {
+		d.Members[i].Flags = append(d.Members[i].Flags, "--backup-encrypt-to="+key)
+	}
+	d.start()
+	d.finds("settings", "warning", "differ: --backup-encrypt-to keys.")
+	fixture.WriteFile(d.t, file, public)
+}
+
 // doctorKeys gives one member a further CA and another token key. Shared secrets must not be compared.
 func doctorKeys(d *doctorCase) {
 	s := d.prepareTLS(2)

@@ -149,7 +149,8 @@ func doctorQuota(d *doctorCase) {
 		// A hash commits the database, so that its size is current.
 		expect.Succeeds(d.t)(pb.NewMaintenanceClient(client.ActiveConnection()).Hash(d.t.Context(), &pb.HashRequest{}))
 	}
-	d.allFind("quota", `"/large/"`)
+	d.finds("quota", `"/large/"`)
+	d.printed("not measured", "cluster", "status")
 	expect.Succeeds(d.t)(client.Delete(d.t.Context(), "/large/", clientv3.WithPrefix()))
 	d.cures("quota", "fragmented")
 }

@@ -49,6 +49,7 @@ func TestDoctor(t *testing.T) {
 		{"peer-certificate", both, true, doctorUnusablePeerCertificate},
 		{"settings", both, true, doctorSettings},
 		{"rules", ours, true, doctorRules},
+		{"backup-keys", ours, true, doctorBackupKeys},
 		{"keys", ours, true, doctorKeys},
 		{"silence", ours, true, doctorSilence},
 		{"separate-restores", both[:1], true, doctorSeparateRestores},

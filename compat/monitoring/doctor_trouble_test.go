@@ -352,6 +352,7 @@ func TestOnlyARefusedChangeIsTrouble(t *testing.T) {
 	refuses("get", "key")
 	refuses("--user=bob:pw", "user", "list")
 	refuses("--user=bob:pw", "doctor")
+	refuses("--user=bob:pw", "get", "health")
 	d.flags = append(d.flags, "--user=root:pw")
 	d.hasNoRecentTrouble()
 	refuses("--user=bob:pw", "compaction", "1")

@@ -28,6 +28,8 @@ pub(crate) const PAUSED: &str = "paused";
 pub(crate) const PEER_REJECTED: &str = "peer-rejected";
 /// The topic of a peer port that rejects a certificate, if nothing else explains the lost links.
 pub(crate) const PEER_REFUSING: &str = "peer-refusing";
+/// The topic of settings that differ only in the trusted CAs.
+pub(crate) const OTHER_CAS: &str = "other-cas";
 
 const EXPIRED: &str = "certificate-expired";
 const STALLED: &str = "disk-stalled";
@@ -49,6 +51,7 @@ fn causes(symptom: &str) -> &'static [&'static str] {
         GONE => &[EXITED],
         LINK => &[GONE, EXITED, EXPIRED, "peer-url", STALLED, STARVED, PAUSED, PEER_REFUSING, LINK],
         "backup-behind" | "backup-unverified" => &["backup-failing"],
+        OTHER_CAS => &["old-ca"],
         PEER_REFUSING => &[EXPIRED],
         PEER_REJECTED => &[EXPIRED, LINK, "unreachable", "unstarted"],
         LOGGED => &[GONE],

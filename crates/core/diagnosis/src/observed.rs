@@ -135,8 +135,8 @@ pub struct Inspection {
     pub largest_prefix: Option<String>,
     /// The totals of all keys, as far as the caller may read them. For etcd they are estimated.
     pub usage: Option<UsageEntry>,
-    /// The names of the CAs in the caller's file that `quorate cert` is replacing.
-    pub replaced_cas: Vec<String>,
+    /// The names of the CAs in the caller's file, if the last is replacing the others.
+    pub changing_cas: Vec<String>,
     /// The caller's own certificates.
     pub certificates: Vec<Certificate>,
 }

@@ -27,6 +27,8 @@ pub const TOKEN_KEY: &str = "auth-token pub-key";
 pub const LIMITS: &str = "limits";
 /// The fingerprint of the audit policy in effect, or `unset`.
 pub const AUDIT_POLICY: &str = "audit-policy";
+/// The fingerprints of the public keys of a member that makes a backup.
+pub const BACKUP_KEYS: &str = "backup-encrypt-to keys";
 pub(crate) const QUOTA: &str = "quota-backend-bytes";
 pub(crate) const CHECKPOINTS: &str = "feature-gates LeaseCheckpoint";
 /// Whether an etcd member has a second certificate for the connections that it opens.
@@ -81,6 +83,7 @@ pub(crate) const EQUAL: &[(&str, Form, &str)] = &[
     ("peer-crl-file", Form::File, ACCESS),
     (CLIENT_CAS, Form::File, ACCESS),
     (PEER_CAS, Form::File, ACCESS),
+    (BACKUP_KEYS, Form::Absent, "Which key can restore the backup depends on who has uploaded it."),
     (LIMITS, Form::Absent, REQUESTS),
     ("audit-log-path", Form::Absent, AUDIT),
     (AUDIT_POLICY, Form::Absent, AUDIT),

@@ -410,9 +410,19 @@ fn only_the_members_of_a_replaced_ca_are_named() {
     let issued =
         |(id, authority): (u64, &str)| Observed { authority: authority.into(), ..member(id, "") };
     let members = [(1, "CN=old (key 1)"), (2, "CN=older (key 2)"), (3, "CN=old")].map(issued);
-    let inspection = Inspection { replaced_cas: vec!["CN=old".into()], ..Inspection::default() };
-    let found = diagnose(&Summary::of(members.into(), inspection, NOW)).findings;
-    assert!(found[0].summary.ends_with("still in use on m1, m3."), "{found:?}");
+    let found = |members: [Observed; 3]| {
+        let changing_cas = vec!["CN=old".into(), "CN=new".into()];
+        let inspection = Inspection { changing_cas, ..Inspection::default() };
+        diagnose(&Summary::of(members.into(), inspection, NOW)).findings.remove(0)
+    };
+    assert!(found(members).summary.ends_with("still in use on m1, m3."));
+    let ca = |name| {
+        let labels = format!("file=\"ca\",kind=\"ca\",subject=\"CN={name}\"");
+        format!("quorate_certificate_expiry_timestamp_seconds{{{labels}}} 9e+09\n")
+    };
+    let both = ca("old") + &ca("new");
+    let found = found([member(1, &both), member(2, &ca("old")), member(3, &both)]);
+    assert!(found.remedy[0].text.starts_with("Copy ca.crt to m2 and"), "{found:?}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use grpc::Status;
 use grpc::method::Method;
+use node::requests::authorization::Missing;
 use node::requests::{Code, Rejected};
 use process::rejection::Cause;
 
@@ -176,11 +177,13 @@ pub(crate) const NO_PROFILES: Cause = Cause::new(DISABLED, "--enable-pprof", ENA
 
 /// The cause of a missing permission. It is routine for a caller that has yet to log in, and for
 /// the inquiries that doctor and the console try with any login.
-pub(crate) fn of_denial(method: Method, user: &str, is_root_only: bool) -> Cause {
+pub(crate) fn of_denial(method: Method, user: &str, need: &Missing) -> Cause {
     use Method as M;
-    let cause = if is_root_only { ROOT_ONLY } else { DENIED };
+    let cause = if need.is_root_only { ROOT_ONLY } else { DENIED };
     match method {
         M::Compact => NO_COMPACTION,
+        // For `endpoint health`, this refusal means that the member works.
+        M::Range if need.text == "read of health" => cause.routine(),
         _ if user.is_empty() => NAMELESS.routine(),
         M::Status
         | M::HashKv

@@ -43,15 +43,16 @@ the HashKV that the cluster recorded. The result is noted at the location, for \
 the members' metrics. The exit code is 1 if the backup is damaged or incomplete, or cannot be
 checked.
 
-The cluster records a hash only now and then. With --endpoints, the newest state in the backup is
-compared with the running cluster too, which needs the role root. The connection flags and the
-ETCDCTL_* variables are then those of etcdctl.",
+The cluster records a hash only now and then. With --compare-cluster or --endpoints, the newest
+state in the backup is compared with the running cluster too, which needs the role root. The
+connection flags and the ETCDCTL_* variables are then those of etcdctl.",
     example: "\
 {tool} verify --backup-from s3://bucket/prod --identity key.txt
 {tool} verify --backup-from s3://bucket/prod --identity key.txt --all -w json
 {tool} verify --backup-from s3://bucket/prod --endpoints 10.0.0.1:2379 --command-timeout 5m",
     flags: &[
         Flag::bool("all", "Verify every base of the timeline with its log, and report every gap"),
+        Flag::bool("compare-cluster", "Also compare with the cluster at ETCDCTL_ENDPOINTS"),
         SCRATCH_DIR,
     ],
     inherited: ctl::GLOBAL_FLAGS,
@@ -70,6 +71,8 @@ struct Report {
     recorded: bool,
     /// The newest revision whose hash was compared.
     compared_revision: Option<i64>,
+    /// The revision of the running cluster, if that was asked.
+    cluster_revision: Option<i64>,
     verified: Vec<Checked>,
     problems: Vec<String>,
     /// Whether a problem is in the backup itself, unlike a wrong key.
@@ -132,7 +135,11 @@ fn wait_for_hash(archive: &Archive, mut timeline: Timeline) -> Result<Timeline, 
 }
 
 /// Asks for the hash of the newest revision in `timeline`, before a compaction can remove that.
-async fn ask(cluster: &Requester, timeline: &Timeline) -> Outcome<Listed<Hash>> {
+async fn ask(
+    cluster: &Requester,
+    timeline: &Timeline,
+    report: &mut Report,
+) -> Outcome<Listed<Hash>> {
     let revision = timeline.last_revision();
     let request = HashKvRequest { revision: revision.get() };
     let answer = cluster.read(&rpc::maintenance::HASH_KV, &request).await.map_err(|error| {
@@ -140,6 +147,7 @@ async fn ask(cluster: &Requester, timeline: &Timeline) -> Outcome<Listed<Hash>> 
             "{RUNNING} gives no hash of revision {revision}, where the backup ends: {error}"
         ))
     })?;
+    report.cluster_revision = answer.header.map(|it| it.revision);
     let compacted = Revision(answer.compact_revision.max(0));
     Ok(Listed {
         parts: Hash { revision, compacted, hash: answer.hash, time_ms: 0 },
@@ -150,7 +158,7 @@ async fn ask(cluster: &Requester, timeline: &Timeline) -> Outcome<Listed<Hash>> 
 /// Fills in `report`, and returns the timeline. Fails if the verification cannot be carried out.
 async fn verify(call: &mut Call, report: &mut Report) -> Outcome<TimelineId> {
     let mut cluster = None;
-    if call.values.changed("endpoints") {
+    if call.values.bool("compare-cluster") || call.values.changed("endpoints") {
         // The ETCDCTL_* variables set exactly the flags in this list.
         call.inherited = ctl::GLOBAL_FLAGS.iter().collect();
         cluster = Some(Requester::connect(call, usize::from(u16::MAX)).await?);
@@ -169,7 +177,7 @@ async fn verify(call: &mut Call, report: &mut Report) -> Outcome<TimelineId> {
         Err(_) => archive.timeline(listed.id).map_err(fail)?,
     };
     let running = match &cluster {
-        Some(cluster) => Some(ask(cluster, &timeline).await?),
+        Some(cluster) => Some(ask(cluster, &timeline, report).await?),
         None => None,
     };
     let scratch = Scratch { disk: &Real, path: &directory.file() };
@@ -332,11 +340,14 @@ impl Display for Report {
             self.timeline.zip(self.compared_revision).filter(|_| self.ok)
         {
             writeln!(f, "Timeline {timeline} is verified up to revision {compared}.")?;
+            if let Some(latest) = self.cluster_revision.filter(|it| *it > compared) {
+                writeln!(f, "The cluster was at revision {latest}; the backup lacked the rest.")?;
+            }
             if self.verified.last().is_some_and(|it| it.revision > compared) {
                 writeln!(
                     f,
-                    "Later revisions have passed only their checksums; add --endpoints to \
-                     compare them."
+                    "Later revisions have passed only their checksums; add \
+                     --compare-cluster."
                 )?;
             }
         }

@@ -48,6 +48,8 @@ pub(super) fn uploads(cluster: &Summary) -> Outcome {
         let errors =
             errors.iter().map(|(error, all)| format!("{}: {}.", names(all), printable(error)));
         problem.evidence.splice(..0, errors);
+        let failing = names(&cluster.select(&|it| !self::errors(it).is_empty()));
+        problem.summary = format!("The backup fails on {failing}.");
         problem.cause = problem.evidence[0].clone();
     }
     outcome

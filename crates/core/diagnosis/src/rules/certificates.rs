@@ -45,10 +45,36 @@ fn files(member: &Observed) -> Result<(), NotChecked> {
 
 /// Only handshakes show who still uses an old CA, and they do not show the clients.
 pub(super) fn old_authorities(cluster: &Summary) -> Outcome {
+    let cas = cluster.inspection.changing_cas.split_last();
     let is_replaced = |authority: &str| {
         let name = authority.split(" (key ").next();
-        cluster.inspection.replaced_cas.iter().any(|old| Some(old.as_str()) == name)
+        cas.is_some_and(|(_, old)| old.iter().any(|it| Some(it.as_str()) == name))
     };
+    // A certificate of the new CA would be rejected wherever only the old one is trusted.
+    let distrusting = cluster.select(&|member| {
+        let all = member.metrics().samples(EXPIRY);
+        let trusted = || all.iter().filter(|it| it.label("kind") == "ca");
+        let has_new = |file: &str| {
+            trusted().any(|it| {
+                it.label("file") == file && cas.is_some_and(|(new, _)| it.label("subject") == new)
+            })
+        };
+        trusted().any(|it| is_replaced(it.label("subject")) && !has_new(it.label("file")))
+    });
+    if !distrusting.is_empty() {
+        let who = names(&distrusting);
+        let summary = format!("The CA is being replaced, but the new one is not trusted on {who}.");
+        let evidence = format!("The CA files of {who} have only the old CA.");
+        let step =
+            format!("Copy ca.crt to {who} and to all clients, and check again. Renew nothing yet.");
+        return fail(
+            Warning,
+            "old-ca",
+            summary,
+            [evidence],
+            Remedy::default().everywhere(cluster, &step, []),
+        );
+    }
     let users = cluster.select(&|it| {
         let mut peer = it.peer_port.iter().flat_map(|port| &port.certificate);
         is_replaced(&it.authority) || peer.any(|certificate| is_replaced(&certificate.authority))
@@ -69,9 +95,9 @@ pub(super) fn old_authorities(cluster: &Summary) -> Outcome {
         "" => "An expired or expiring CA is still listed beside a newer one.".to_owned(),
         users => format!("The CA is being replaced, and the old one is still in use on {users}."),
     };
-    let step = "Renew the certificates that depend on it with \"quorate cert renew\", and copy \
-                them to their members and clients. Only then remove it from the files, with \
-                \"quorate cert remove-old-ca\" or an editor.";
+    let step = "Make sure that all members and clients trust the new CA; etcd and most clients \
+                need a restart for that. Then run \"quorate cert renew\", and copy the files. \
+                Only then remove the old CA, with \"quorate cert remove-old-ca\" or an editor.";
     fail(Warning, "old-ca", summary, evidence, Remedy::default().everywhere(cluster, step, []))
 }
 

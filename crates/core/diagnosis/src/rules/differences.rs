@@ -7,10 +7,11 @@ use super::network::is_cut;
 use crate::action::Action;
 use crate::check::Severity::{Advice, Critical, Warning};
 use crate::check::Verdict::Passed;
-use crate::check::{NotChecked, Outcome, fail, group, pass_if_all};
+use crate::check::{NotChecked, Outcome, Problem, fail, group, pass_if_all};
+use crate::incident::OTHER_CAS;
 use crate::record::{compare, describe_list, release, shared_settings, stable_list};
 use crate::remedy::{IN_THE_FILE, Remedy};
-use crate::settings::{EQUAL, Form, PEER_URLS, TOKEN_KEY, effect};
+use crate::settings::{CLIENT_CAS, EQUAL, Form, PEER_URLS, TOKEN_KEY, effect};
 use crate::text::{names, safe};
 use crate::{Observed, Summary};
 
@@ -143,7 +144,10 @@ pub(super) fn settings(cluster: &Summary) -> Outcome {
     });
     let step = format!("Set the same values, and restart one member at a time. {IN_THE_FILE}");
     let severity = if worst.is_some() { Warning } else { Advice };
-    fail(severity, "settings", summary, evidence, Remedy::default().everywhere(cluster, &step, []))
+    let remedy = Remedy::default().everywhere(cluster, &step, []);
+    let found = Problem::new(severity, "settings", summary, evidence, remedy);
+    let has_only_cas = differences.iter().all(|(_, flag, _)| flag.ends_with(CLIENT_CAS));
+    Problem { topic: if has_only_cas { OTHER_CAS } else { found.topic }, ..found }.into()
 }
 
 fn require_settings(member: &Observed) -> Result<(), NotChecked> {

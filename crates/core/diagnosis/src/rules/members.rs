@@ -144,7 +144,9 @@ fn out_of_reach(member: &Observed, hearing: &[&Observed]) -> Outcome {
              clients fail too, correct its --advertise-client-urls or --listen-client-urls."
         }
     };
-    fail(Warning, "unreachable", summary, [evidence], Remedy::new(step))
+    // Trouble between the members is not its cause.
+    let found = Problem::new(Warning, "unreachable", summary, [evidence], Remedy::new(step));
+    Problem { topic: "out-of-reach", ..found }.into()
 }
 
 /// Whether another member reports another history at a peer URL of `member`.

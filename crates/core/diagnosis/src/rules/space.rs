@@ -30,9 +30,13 @@ const ROW_BYTES: i64 = 33;
 #[derive(Clone, Copy, PartialEq)]
 enum Filler {
     History,
+    /// There are more revisions than keys, but their sizes were not measured.
+    LikelyHistory,
     /// Free or partly empty pages.
     Gaps,
     Keys,
+    /// The keys or their history. One revision can rewrite many keys.
+    Unmeasured,
 }
 
 impl Filler {
@@ -54,8 +58,10 @@ impl Filler {
         };
         match member.quota().unwrap_or(0) as f64 * QUOTA_WARNING {
             _ if cluster.members.iter().all(fits_after_shrinking) => Self::Gaps,
+            _ if has_history && usage.is_none() => Self::LikelyHistory,
             _ if has_history => Self::History,
             limit if is_sparse || used as f64 <= limit => Self::Gaps,
+            _ if usage.is_none() => Self::Unmeasured,
             _ => Self::Keys,
         }
     }
@@ -63,6 +69,8 @@ impl Filler {
     fn describe(self) -> &'static str {
         match self {
             Self::History => "Old revisions fill it.",
+            Self::LikelyHistory => "Old revisions probably fill it.",
+            Self::Unmeasured => "What fills it was not measured.",
             Self::Gaps => "Unused space in the file fills it.",
             Self::Keys => "The current keys fill it.",
         }
@@ -95,16 +103,21 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
              same one, and check again."
         ));
     }
-    if filler == Some(Filler::Keys) {
-        let text = format!(
-            "Delete some of the keys that this command lists, or raise --quota-backend-bytes on \
-             all members, and check again. {IN_THE_FILE}"
-        );
+    if matches!(filler, Some(Filler::Keys | Filler::Unmeasured)) {
+        let text = match filler == Some(Filler::Keys) {
+            true => format!(
+                "Delete some of the keys that this command lists, or raise --quota-backend-bytes \
+                 on all members, and check again. {IN_THE_FILE}"
+            ),
+            false => "Run \"quorate ctl doctor\" as root, which measures that. If it cannot, see \
+                      with this command whether the current keys explain the size."
+                .to_owned(),
+        };
         // A compaction cannot be undone, and frees nothing that live keys take.
         remedy = remedy.run(&text, [Action::ShowUsage.anywhere(cluster)]);
         remedy = remedy.last_resort("Continue only if keys were overwritten or deleted.");
     }
-    if matches!(filler, Some(Filler::Keys | Filler::History)) {
+    if filler.is_some_and(|it| it != Filler::Gaps) {
         remedy = remedy.compact(cluster);
     }
     let is_large = |it: &Observed| {

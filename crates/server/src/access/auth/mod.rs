@@ -171,7 +171,7 @@ impl Authenticator {
     ) {
         if let Some(need) = need {
             let details = |fields: Fields| fields.text("needs", &need.text).text("error", error);
-            let cause = rejections::of_denial(method, user, need.is_root_only);
+            let cause = rejections::of_denial(method, user, need);
             caller.origin().log(cause, user, details);
         } else if matches!(error, Rejected::InvalidAuthToken | Rejected::AuthOldRevision) {
             let cause = match (&self.tokens, caller.token()) {

@@ -149,6 +149,11 @@ impl Service {
         Some(node::start::Archive { is_restored, source_revision, ..self.backup.history()? })
     }
 
+    /// The public keys to which this member encrypts. `None` until it has read them.
+    pub(crate) fn public_keys(&self) -> Option<Vec<String>> {
+        Some(self.threads.recipients.lock().as_ref()?.iter().map(ToString::to_string).collect())
+    }
+
     /// Uploads the last entries of a member that has stopped.
     pub(crate) async fn finish(&self) {
         self.backup.stop();

@@ -11,6 +11,7 @@ use backup::{
 };
 use base::Clock;
 use bucket::{Access, Location};
+use encryption::Recipient;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
@@ -37,6 +38,8 @@ pub(super) struct Threads {
     source: Arc<MemberSource>,
     flags: config::Backup,
     clock: Arc<dyn Clock>,
+    /// The public keys in use, once they have been read.
+    pub(super) recipients: Mutex<Option<Vec<Recipient>>>,
     is_stopped: Mutex<bool>,
     stopped: Condvar,
     /// Notified when the uploader has ended.
@@ -51,9 +54,17 @@ impl Threads {
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let (backup, source) = (Arc::clone(backup), Arc::clone(source));
-        let (is_stopped, stopped, finished) = Default::default();
-        let threads =
-            Arc::new(Self { backup, source, flags, clock, is_stopped, stopped, finished });
+        let (recipients, is_stopped, stopped, finished) = Default::default();
+        let threads = Arc::new(Self {
+            backup,
+            source,
+            flags,
+            clock,
+            recipients,
+            is_stopped,
+            stopped,
+            finished,
+        });
         threads.spawn("backup-log", Activity::Upload, |threads| {
             threads.upload();
             threads.finished.notify_one();
@@ -125,6 +136,7 @@ impl Threads {
         let Some(destination) = self.set_up(Activity::Upload, || self.destination()) else {
             return;
         };
+        *self.recipients.lock() = Some(destination.recipients.clone());
         let mut upkeep = Upkeep::new(self.backup.clone(), self.source.clone(), destination.clone());
         self.spawn("backup-upkeep", Activity::Base, move |it| while it.sleep(upkeep.turn()) {});
         let archive = self.reader(Arc::clone(&destination.bucket), Vec::new());
@@ -139,6 +151,7 @@ impl Threads {
         let mut reloader = keys::Reloader::new(flag.unwrap_or_default());
         while self.sleep(uploader.turn()) {
             if let Some(recipients) = reloader.poll(|| keys::recipients(flag)) {
+                *self.recipients.lock() = Some(recipients.clone());
                 uploader.set_recipients(recipients);
             }
         }

@@ -1,7 +1,7 @@
 //! The settings that this member reports, so that a diagnosis can compare the members.
 //!
-//! *Invariants.* Only certificates, public keys and the rules of the limits and of the audit policy
-//! are hashed. A digest of a shared secret would let its reader test guesses.
+//! *Invariants.* Only certificates, public keys, the backup's location, and the rules of the limits
+//! and of the audit policy are hashed. A digest of a secret would let its reader test guesses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use sha2::{Digest as _, Sha256};
 use crate::access::audit::Auditor;
 use crate::access::auth::Authenticator;
 use crate::access::limits::Limits;
+use crate::features::backup;
 use crate::resources::certificates::Certificates;
 use crate::settings::reload::Live;
 
@@ -38,12 +39,16 @@ impl Settings {
             let urls = urls.iter().map(Url::to_string).filter(|it| is_set && !it.contains('@'));
             setting(name, Vec::from_iter(urls).join(","))
         };
-        let fixed = vec![
+        let mut fixed = vec![
             urls(settings::PEER_URLS, &config.initial_advertise_peer_urls),
             urls(settings::CLIENT_URLS, &config.advertise_client_urls),
             setting(settings::FORCE_NEW_CLUSTER, config.force_new_cluster),
             setting("auth-token", settings::token_type(&config.auth_token)),
         ];
+        // A valid location has no credentials.
+        let location = Some(config.backup.to.trim_end_matches('/'));
+        let location = location.filter(|_| bucket::Location::parse(&config.backup.to).is_ok());
+        fixed.extend(location.map(|it| setting("backup-to", fingerprint(it.as_bytes()))));
         let ca_files = [
             (settings::CLIENT_CAS, config.client_tls.trusted_ca_file.clone()),
             (settings::PEER_CAS, config.peer_tls.trusted_ca_file.clone()),
@@ -58,6 +63,7 @@ impl Settings {
         certificates: &Certificates,
         auth: &Authenticator,
         (limits, auditor): (Option<&Limits>, Option<&Auditor>),
+        backup: Option<&backup::Service>,
     ) -> Vec<Setting> {
         let mut all = self.fixed.clone();
         let rules =
@@ -71,11 +77,11 @@ impl Settings {
         };
         all.push(setting(settings::RETENTION, retention));
         for (name, file) in &self.ca_files {
-            let authorities = certificates.authorities(file);
-            let sorted = BTreeSet::from_iter(authorities.iter().map(|der| fingerprint(der)));
-            all.push(setting(name, format!("[{}]", Vec::from_iter(sorted).join(" "))));
+            all.push(setting(name, fingerprints(certificates.authorities(file))));
         }
         all.extend(auth.public_key().map(|key| setting(settings::TOKEN_KEY, fingerprint(&key))));
+        let keys = backup.and_then(backup::Service::public_keys);
+        all.extend(keys.map(|it| setting(settings::BACKUP_KEYS, fingerprints(it))));
         for (name, value) in live.shared_settings() {
             if all.iter().all(|it| it.name != name) {
                 all.push(setting(name, settings::comparable(name, &value)));
@@ -83,6 +89,11 @@ impl Settings {
         }
         all
     }
+}
+
+fn fingerprints(all: Vec<impl AsRef<[u8]>>) -> String {
+    let sorted = BTreeSet::from_iter(all.into_iter().map(|it| fingerprint(it.as_ref())));
+    format!("[{}]", Vec::from_iter(sorted).join(" "))
 }
 
 fn fingerprint(public: &[u8]) -> String {

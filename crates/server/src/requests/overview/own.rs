@@ -37,8 +37,13 @@ async fn readings(api: &Api) -> Option<Readings> {
     let bytes = std::iter::from_fn(|| text.next_piece()).collect::<Vec<_>>().concat();
     let metrics = String::from_utf8_lossy(&bytes).into_owned();
     let rules = (api.limits.as_deref(), api.auditor.as_deref());
-    let settings =
-        api.overview.settings.current(&api.options.live, &api.certificates, &api.auth, rules);
+    let settings = api.overview.settings.current(
+        &api.options.live,
+        &api.certificates,
+        &api.auth,
+        rules,
+        api.backup.as_ref(),
+    );
     let mut reports = api.rehearsal.reports().await;
     reports.extend(api.reports.lock().found.iter().map(reports::reading));
     let clock = Some(ClockOffset::default());

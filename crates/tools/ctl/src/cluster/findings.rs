@@ -117,12 +117,13 @@ fn prose(line: impl AsRef<str>) -> String {
 }
 
 /// Renders each incident with its cause and its first step. Advice that follows another incident
-/// gets only its headline.
+/// gets only its headline, unless a command cures it.
 fn brief(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
     let (mut text, mut steps) = (String::new(), Vec::new());
     for (index, incident) in diagnosis::incidents(diagnosis).into_iter().enumerate() {
         text += &headline(incident.headline);
-        if index == 0 || diagnosis::needs_action(incident.headline) {
+        let has_command = incident.step.is_some_and(|it| !it.commands.is_empty());
+        if index == 0 || has_command || diagnosis::needs_action(incident.headline) {
             text.extend(Some(incident.cause).filter(|it| !it.is_empty()).map(prose));
             if let Some(step) = incident.step.filter(|it| !steps.contains(it)) {
                 text += &prose(format!("Next: {}", step.text));

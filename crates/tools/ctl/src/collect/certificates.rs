@@ -72,9 +72,9 @@ pub(super) fn own(tls: &TlsOptions) -> Vec<Certificate> {
     files.into_iter().filter_map(read).collect()
 }
 
-/// The names of the CAs in `--cacert` that precede one which `quorate cert add-ca` has appended.
-pub(super) fn replaced(tls: &TlsOptions) -> Vec<String> {
+/// The names of the CAs in `--cacert`, if `quorate cert` has made the last one.
+pub(super) fn changing(tls: &TlsOptions) -> Vec<String> {
     let all = Expiry::of_file(&tls.cacert).unwrap_or_default();
-    let older = all.split_last().filter(|(last, _)| last.subject.starts_with("CN=Quorate CA "));
-    older.iter().flat_map(|(_, older)| *older).map(|it| it.subject.clone()).collect()
+    let is_own = all.last().is_some_and(|it| it.subject.starts_with("CN=Quorate CA "));
+    all.into_iter().filter(|_| is_own).map(|it| it.subject).collect()
 }

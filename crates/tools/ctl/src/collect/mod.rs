@@ -97,9 +97,9 @@ pub(crate) async fn survey(settings: &Settings) -> Outcome<Summary> {
         strangers::find(settings, &probed, endpoints, deadline),
     );
     probed.iter_mut().zip(rechecks).for_each(|(member, recheck)| member.recheck = recheck);
-    let (certificates, replaced_cas) =
-        (certificates::own(&settings.tls), certificates::replaced(&settings.tls));
-    let inspection = Inspection { replaced_cas, certificates, ..found };
+    let (certificates, changing_cas) =
+        (certificates::own(&settings.tls), certificates::changing(&settings.tls));
+    let inspection = Inspection { changing_cas, certificates, ..found };
     Ok(Summary::of(probed, inspection, since_epoch()))
 }
 
