@@ -206,6 +206,9 @@ impl Client {
     /// Obtains the auth token for all requests, if a user was given. Retries until
     /// `--dial-timeout` while members are unavailable.
     pub(crate) async fn log_in(&self) -> Result<(), RequestError> {
+        if self.cluster.login.is_none() {
+            return Ok(());
+        }
         let deadline = Instant::now().checked_add(self.cluster.retries.login_time_max);
         self.until(deadline, self.cluster.log_in()).await
     }
