@@ -549,7 +549,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^(TestMixedClusterAgrees.*|TestLaggingMemberCatchesUpBySnapshot)$",
                 &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
             ),
-            long!("^TestUpgrade(With|Of).*$", &[]),
+            long!("^(TestUpgradeWith.*|TestUpgradeOf.*)$", &[]),
         ],
     },
     Proof {
