@@ -87,9 +87,19 @@ func sameEnd(t *testing.T, args ...string) func() error {
 		out := fixture.Both(func(kind harness.Kind) string {
 			return flagRun(t, kind, nil, append(ownPorts("--", "="), args...)...).outcome()
 		})
-		if out[0] != out[1] {
+		if !sameOrOtherIPv6Reason(out[0], out[1]) {
 			return fmt.Errorf("%q:\n   etcd: %s\nquorate: %s", args, out[0], out[1])
 		}
 		return nil
 	}
+}
+
+// sameOrOtherIPv6Reason reports whether two outcomes are equal, apart from the reason why a host in brackets is no IPv6
+// address. Go has many texts for that, and Quorate has one.
+func sameOrOtherIPv6Reason(etcd, ours string) bool {
+	before, reason, _ := strings.Cut(ours, "invalid host: ")
+	if !strings.HasSuffix(reason, " is not an IPv6 address") {
+		return etcd == ours
+	}
+	return strings.HasPrefix(etcd, before+"invalid host: ParseAddr(") || etcd == before+"invalid IP-literal"
 }
