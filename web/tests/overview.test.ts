@@ -18,7 +18,8 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
 
   await cluster.member(2).program.kill();
   await waitForText(page, ["Degraded 2 of 3", "may fail 0", "member-3 is unreachable"]);
-  await waitForText(page, ["requests are still served"]);
+  // A round of questions that began before the kill knows only of the lost connections.
+  await waitForText(page, ["requests are still served", "nothing listens"]);
   await page.getByRole("row", { name: /member-3 unreachable/ }).waitFor();
   const card = page.locator(".finding", { hasText: "member-3" });
   // The peers' lost connections are part of the same incident.
