@@ -86,13 +86,13 @@ browserTest("ctl history compares objects as YAML, except Secrets", async () => 
   assert.match(await change(scaled.subarray(0, 99)), /binary value of 99 bytes, before \d+/);
   assert.match(await change(custom, edited(custom, ":0.1", ":0.2")), /^\+ +ratio: 0.2$/m);
   assert.match(await change(custom, edited(custom, "{", "{ ")), /^\+ \{ "apiVersion"/m);
-  assert.match(await change(stored("Secret")), /^revision .*\n\(binary .*\n.*--show-secrets.*\n\n/);
-  assert.match(
-    await change(Buffer.from("text")),
-    /^revision .*\n\(replaces a binary .*\n\+ text\n/,
-  );
+  // A Secret on either side hides the difference, in whatever form it is stored.
+  const hidden = /^revision .*\n\(a secret; --show-secrets shows it\)\n\n/;
   const json = '{"apiVersion":"v1","kind":"Secret","metadata":{}}';
-  assert.ok((await change(Buffer.from(json))).includes(`+ ${json}\n`));
+  for (const value of [stored("Secret"), Buffer.from("text"), Buffer.from(json)])
+    assert.match(await change(value), hidden);
+  const shown = await history(api, "/t/objects/history", "--limit=1", "--show-secrets");
+  assert.match(shown, /^- text\n\+ apiVersion: v1\n\+ kind: Secret\n/m);
 });
 
 browserTest("an object fills the window, with its managedFields folded", async ({ open }) => {
