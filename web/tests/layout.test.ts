@@ -67,6 +67,9 @@ for (const { hasLargeText, ...viewport } of WINDOWS) {
       await picture(page, `layout-${label}-${name}`);
       problems.push(...(await page.evaluate(findProblems)).map((text) => `${name}, ${text}`));
     };
+    // The badge of a deleted key takes room from its name.
+    await cluster.api.put(`/t/layout-deleted/${label}`, "x".repeat(100_000));
+    await cluster.api.delete(`/t/layout-deleted/${label}`);
     for (const view of VIEWS) {
       await show(page, view, cluster.api);
       await check(view.name);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { picture } from "./harness/dialogs.ts";
-import { binaries } from "./harness/process.ts";
+import { binaries, eventually } from "./harness/process.ts";
 import { addUser, browserTest, checkAccessibility, logIn, waitForText } from "./harness/index.ts";
 
 browserTest("the overview follows a cluster from healthy to gone", async ({ open, start }) => {
@@ -126,7 +126,12 @@ for (const product of ["quorate", "etcd"] as const) {
       const box = (part: string) => page.locator(`.finding ${part}`).first().boundingBox();
       const [line, connection] = [await box("code"), await box(".connection")];
       assert.ok(line && connection && connection.width < line.width / 2, "the verb is hidden");
-      const commands = await page.locator(".finding code").allInnerTexts();
+      // A slow answer draws the card again, which folds the further steps.
+      const commands = await eventually(async () => {
+        const steps = await page.locator(".finding code").allTextContents();
+        assert.match(steps.join(), /alarm disarm/);
+        return steps;
+      });
       await page.getByRole("link", { name: "See what takes the space" }).click();
       await waitForText(page, ["large/"]);
 
@@ -134,9 +139,10 @@ for (const product of ["quorate", "etcd"] as const) {
         'quorate() { "$0" "$@"; }',
         // The remedy saves a snapshot into the current directory.
         `saved=$(mktemp -d); trap 'rm -r "$saved"' EXIT; cd "$saved"`,
-        "export ETCDCTL_ENDPOINTS=unix:none ETCDCTL_COMMAND_TIMEOUT=1m",
+        "export ETCDCTL_ENDPOINTS=unix:none ETCDCTL_COMMAND_TIMEOUT=1m ETCDCTL_DIAL_TIMEOUT=1m",
         isEtcd ? "export ETCDCTL_CACERT=none ETCDCTL_CERT=none ETCDCTL_KEY=none" : "",
-        ...commands,
+        // `-e` passes over a failure within a chain.
+        ...commands.map((chain) => `${chain} || exit`),
       ].join("\n");
       await promisify(execFile)("bash", ["-ec", script, binaries.quorate()]);
       await cluster.api.put("/after", "1");
