@@ -186,9 +186,11 @@ impl Invocation {
             *path = self.locate(path).filter(|_| !path.is_empty()).unwrap_or_default();
         }
         let located = config.log.outputs.iter().filter_map(|output| {
+            if matches!(&**output, "default" | "stderr" | "stdout" | "systemd/journal") {
+                return Some(output.clone());
+            }
             let file = output.strip_prefix("file://").unwrap_or(output);
-            let is_relative_file = self.knows_working_dir() && output != "systemd/journal";
-            self.locate(file).filter(|_| file.starts_with('/') || is_relative_file)
+            self.locate(file).filter(|_| file.starts_with('/') || self.knows_working_dir())
         });
         config.log.outputs = located.collect();
     }

@@ -211,6 +211,7 @@ fn config_of(mut invocation: Invocation) -> Result<Config, String> {
         Ok(_) => return Err("the flags ask for the help or the version".to_owned()),
         Err((refusal, _)) => return Err(refusal.to_string()),
     };
+    invocation.translate_files(&mut config);
     invocation.translate_keys(&mut config);
     invocation.translate_directories(&mut config);
     Ok(config)
