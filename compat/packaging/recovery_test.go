@@ -32,7 +32,7 @@ func init() {
 		v.installDeb(t, m)
 		m.write(t, v.configFile, "data-dir: "+v.dataDir+"\n")
 		m.shell(t, "chown etcd "+v.dataDir+"; "+installDeb)
-		followRecoveryPage(t, m, "Percona", "restore-from: ")
+		followRecoveryPage(t, m, "Percona", "restore-from: /")
 	}
 }
 
