@@ -237,7 +237,7 @@ fn shrink(
                 "Close the gaps, which blocks no requests. If that frees too little, delete keys \
                  or raise --quota-backend-bytes."
             }
-            false => "Shrink the files. An etcd member serves no requests while it does that.",
+            false => "Shrink the files. An etcd member serves no requests meanwhile.",
         };
         remedy = remedy.everywhere(cluster, text, commands);
     }
