@@ -229,9 +229,11 @@ func (d *doctorCase) replace(f finding[string], m *harness.Member) {
 // has given to one member.
 func (d *doctorCase) awaitHealth() {
 	d.t.Helper()
+	haveOtherFlags := func(m *harness.Member) bool { return !slices.Equal(m.Flags, d.Members[0].Flags) }
+	flagsDiffer := slices.ContainsFunc(d.Members, haveOtherFlags)
 	expect.Eventually(d.t, "doctor finds nothing", func() bool {
 		report := d.report("doctor")
-		isUnexpected := func(f finding[string]) bool { return f.Kind != "voters" && f.Kind != "settings" }
+		isUnexpected := func(f finding[string]) bool { return f.Kind != "voters" && !(f.Kind == "settings" && flagsDiffer) }
 		return report.OK && !slices.ContainsFunc(report.Findings, isUnexpected)
 	})
 }
