@@ -4,6 +4,7 @@
 //! membership that has been applied since. It assumes that the disks of such a quorum survive.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use base::{LogIndex, MemberId};
 use proto::raftpb::EntryType;
@@ -12,6 +13,9 @@ use store::membership::Membership;
 use super::{Absence, Failure, World};
 use crate::coverage::Mark;
 use crate::plan::Network;
+
+/// The time for an election, and for the minute in which a damaged member asks for a database.
+const REPAIR_TIME_MAX: Duration = Duration::from_secs(90);
 
 pub(super) type Voters = BTreeSet<MemberId>;
 
@@ -66,6 +70,25 @@ impl World {
             let is_repairing = slot.member.as_ref().is_some_and(|it| it.status().is_damaged);
             slot.absence == Absence::Down && !slot.is_damaged && !is_repairing
         })
+    }
+
+    /// Waits while so many voters repair their databases that the others are no quorum, as all
+    /// guarantees assume. A repair without a source ends the process, and with it the corruption.
+    pub(super) fn await_quorum_of_databases(&mut self) -> Result<(), Failure> {
+        let until = self.now() + REPAIR_TIME_MAX;
+        let is_sound = |world: &Self, id: &MemberId| {
+            !world.member_ref(*id).is_some_and(|member| member.status().is_damaged)
+        };
+        loop {
+            let voters = self.memberships_in_force().0.pop().unwrap_or_default();
+            let sound = voters.iter().copied().filter(|id| is_sound(self, id)).collect();
+            if is_quorum(&sound, &voters) {
+                return Ok(());
+            } else if self.now() >= until {
+                return Err(Failure::Liveness(format!("a repair never ends: {}", self.describe())));
+            }
+            self.run_for(Duration::from_secs(1))?;
+        }
     }
 
     /// Whether the intact disks would still be a quorum if `id` were removed too. All guarantees

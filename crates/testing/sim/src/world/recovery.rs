@@ -80,6 +80,7 @@ impl World {
         }
         self.heal();
         self.replace_lost()?;
+        self.await_quorum_of_databases()?;
         self.progress("the healed cluster")?;
         if self.plan.cases.has_quotas {
             self.recover_space()?;
