@@ -690,6 +690,7 @@ fn neither_a_cursor_nor_progress_passes_events_without_permission() {
     session.handle(watch_prefix("secret", 0));
     session.handle(watch_prefix("idle", 0));
     drain(&mut session);
+    member.txn(vec![put("other", "")]);
     member.txn(vec![put("secret/", "")]);
     session.handle(progress());
     session.notify_all(Notify::Always);
@@ -697,9 +698,11 @@ fn neither_a_cursor_nor_progress_passes_events_without_permission() {
         session.next_response(Waker::noop(), |_| access).map(|it| show(it.as_slice()).concat())
     };
     assert_eq!(next(Access::Unknown), Poll::Ready(String::new()));
-    assert_eq!(next(Access::Denied), Poll::Ready("1 @2  c0 e0 ".into()));
+    // Without this notification, the watcher would resume at a revision that may be compacted.
+    assert_eq!(next(Access::Denied), Poll::Ready("0 @2  c0 e0 ".into()));
+    assert_eq!(next(Access::Denied), Poll::Ready("1 @3  c0 e0 ".into()));
     assert_eq!(next(Access::Denied), Poll::Pending);
-    assert_eq!(show(&drain(&mut session)), ["0 @2  c0 e1 ", "-1 @2  c0 e0 "]);
+    assert_eq!(show(&drain(&mut session)), ["0 @3  c0 e1 ", "-1 @3  c0 e0 "]);
 }
 
 #[test]

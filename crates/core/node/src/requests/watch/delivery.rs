@@ -47,7 +47,10 @@ impl WatchStream {
             } else if let Some(id) = self.next_with_events() {
                 match self.watchers.get(&id).map_or(Access::Denied, |it| permitted(&it.watched)) {
                     Access::Unknown => break,
-                    access => self.take_events(access),
+                    Access::Granted => self.take_events(Access::Granted),
+                    Access::Denied => {
+                        self.take_events(Access::Denied).or_else(|| self.report_denied(id))
+                    }
                 }
             } else if let Some(Lagging { watch, subscription, from }) = self.live.lagging.pop() {
                 let hold = self.live.hold.clone();

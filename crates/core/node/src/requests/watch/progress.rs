@@ -1,7 +1,8 @@
 //! Reports progress. Requests, timers and stops only record that a notification is wanted.
 //!
 //! *Invariants.* A notification for revision `r` follows all events up to `r`, and no response with
-//! a later revision. `r` is at least the revision at which the notification was wanted.
+//! a later revision. `r` is at least the revision at which the notification was wanted, or the one
+//! before the first event that the client may not read.
 
 use std::collections::BTreeMap;
 
@@ -110,6 +111,17 @@ impl WatchStream {
             && self.live.batches.front().is_none_or(|batch| batch.revision > self.settled);
         mutant!(WatchProgressSkipsQueue, let is_sent = true);
         self.wants_progress() && self.settled >= self.progress.not_before && is_sent
+    }
+
+    /// Notifies a watcher of the revision before its denied events, if it must get a notification.
+    pub(super) fn report_denied(&mut self, id: WatchId) -> Option<Response> {
+        let watcher = self.watchers.get_mut(&id).filter(|it| it.subscription.is_none())?;
+        let last = Revision(watcher.cursor.0 - 1);
+        let is_wanted = self.progress.wanted.get(&id) == Some(&Notify::Always);
+        (is_wanted && self.progress.is_news(watcher, last)).then(|| {
+            watcher.resume = self.progress.resume_at(watcher.cursor);
+            Response::new(id, last)
+        })
     }
 
     /// Decides on one wanted notification. None covers a watcher that reads history.
