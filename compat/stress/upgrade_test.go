@@ -23,9 +23,12 @@ func TestUpgradeWithUsersBackupAndAutoJoin(t *testing.T) {
 	startRun(t, deploy(t, harness.Released, upgraded)).upgrade(t, "three members")
 }
 
-func TestUpgradeWithReplica(t *testing.T) {
+// TestUpgradeWithReplicaCanGoBack has users, TLS, a backup, a replica and --auto-join. It goes back before the last member
+// is upgraded, and then upgrades all members.
+func TestUpgradeWithReplicaCanGoBack(t *testing.T) {
 	r := startRun(t, deploy(t, harness.Released, upgraded, twoLearners))
 	r.addReplica(t)
+	r.upgradeAndGoBack(t)
 	r.upgrade(t, "three voters and a replica")
 }
 
@@ -47,34 +50,78 @@ func TestUpgradeOfForcedCluster(t *testing.T) {
 	requireMarker(t, d)
 }
 
-// upgrade replaces the binary of one member after another, and of the leader last. The clients and their safety checks run
-// throughout, and the backup must be verifiable at the end.
-func (r *run) upgrade(t *testing.T, what string) {
-	r.awaitService("the start")
-	r.program = fixture.OwnTools(t).Ours
-	isUpgraded := func(m *harness.Member) bool {
-		running, err := os.Stat(fmt.Sprintf("/proc/%d/exe", m.Pid()))
-		return err == nil && os.SameFile(running, expect.ResultOf(os.Stat(r.program))(t))
-	}
+// upgradeOrder lists the members in the order of an upgrade, which ends with the leader.
+func (r *run) upgradeOrder() []*harness.Member {
 	order := r.byRole()
 	if r.replica != nil {
 		// The replica meets an upgraded voter as an older member, and an older leader as an upgraded one.
 		order = slices.Insert(order, len(order)-1, r.replica)
 	}
-	for _, m := range slices.Backward(order) {
-		wasUpgraded := isUpgraded(m)
+	slices.Reverse(order)
+	return order
+}
+
+// install restarts one member after another with the binary of a product, and waits for the clients in between.
+func (r *run) install(t *testing.T, product harness.Kind, members ...*harness.Member) {
+	r.program = fixture.OwnTools(t).Ours
+	if product == harness.Released {
+		r.program = expect.ResultOf(harness.ReleasedBinary())(t)
+	}
+	isInstalled := func(m *harness.Member) bool {
+		running, err := os.Stat(fmt.Sprintf("/proc/%d/exe", m.Pid()))
+		return err == nil && os.SameFile(running, expect.ResultOf(os.Stat(r.program))(t))
+	}
+	for _, m := range members {
+		if r.isBroken() {
+			return
+		}
+		wasInstalled := isInstalled(m)
 		_, err := harness.AttachDisk(m, r.program)
 		must(t, err)
-		m.Kind = harness.Ours
+		m.Kind = product
 		terminate(r, m)()
-		r.awaitService("the upgrade of " + m.Name)
-		if r.isBroken() {
-			break
-		}
-		if wasUpgraded || !isUpgraded(m) {
-			t.Fatalf("%s has not changed from the last release to this build", m.Name)
+		r.awaitService(fmt.Sprintf("the change of %s to %s", m.Name, product))
+		if !r.isBroken() && (wasInstalled || !isInstalled(m)) {
+			t.Fatalf("%s has not changed to %s", m.Name, product)
 		}
 	}
+}
+
+// upgradeAndGoBack upgrades all members but the last, and then returns them to the last release. In between, an upgraded
+// member leads, so that the last release has to continue a log and a backup that this build has written.
+func (r *run) upgradeAndGoBack(t *testing.T) {
+	r.awaitService("the start")
+	order := r.upgradeOrder()
+	order = order[:len(order)-1]
+	r.install(t, harness.Ours, order...)
+	if !r.isBroken() {
+		r.MoveLeader(order[0])
+		r.awaitService("the transfer to an upgraded member")
+		r.awaitBackup(t, order[0])
+	}
+	slices.Reverse(order)
+	r.install(t, harness.Released, order...)
+	if !r.isBroken() {
+		r.awaitBackup(t, r.WaitLeader())
+		t.Logf("evidence: all members but the last were upgraded, led the cluster, and went back to %s under load",
+			harness.ReleasedCommit)
+	}
+}
+
+// awaitBackup waits until the leader reports that its present revision can be restored.
+func (r *run) awaitBackup(t *testing.T, leader *harness.Member) {
+	revision := expect.ResultOf(leader.Status())(t).Header.Revision
+	mustEventually(t, func(ctx context.Context) error {
+		_, err := timelineWith(ctx, leader, revision)
+		return err
+	})
+}
+
+// upgrade replaces the binary of one member after another. The clients and their safety checks run throughout, and the
+// backup must be verifiable at the end.
+func (r *run) upgrade(t *testing.T, what string) {
+	r.awaitService("the start")
+	r.install(t, harness.Ours, r.upgradeOrder()...)
 	// Replacing a member needs the join records of the last release.
 	lostVolume(r, condition{target: onFollower})
 	r.awaitService("the loss of a volume")
