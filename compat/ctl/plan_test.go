@@ -51,18 +51,42 @@ func TestImportReadsOnlyWhatADirectoryHolds(t *testing.T) {
 	expectValues(t, client, "/map/", map[string]string{"mode": "fast", "db/url": "u"})
 
 	e.tree("out/a", "1", "out/b", "->../repo/.env", "git/.git/config", "token", "git/b", "->.git/config", "loop/a/b", "->..",
-		"broken/b", "->gone", "empty/.git/config", "", "pipe/a", "1", "clone/a", "1", "clone/submodule/.git", "")
+		"broken/b", "->gone", "empty/.git/config", "", "pipe/a", "1")
 	expect.Succeeds(t)(nil, syscall.Mkfifo(filepath.Join(e.Dir, "pipe/b"), 0o600))
 	for name, cause := range map[string]string{"out": "out/b: the link leads out", "git": "into .git", "loop": "forms a loop",
-		"broken": "broken/b: no such file", "empty": "has no keys", "pipe": "no ordinary file", "clone": "clone/submodule is empty"} {
+		"broken": "broken/b: no such file", "empty": "has no keys", "pipe": "no ordinary file"} {
 		e.expect(3, words("import --prefix /map/ --prune -y "+name), cause)
 	}
-	e.expect(0, words("import clone --prefix /clone/ -y"))
 	for flags, cause := range map[string]string{"": "needs --prefix", "--prefix=/map": "must end in /", "--prefix= --prune": "not empty",
 		"--prefix=/map/ --only-key=": "is empty", "--prefix=/map/ --only-key=mode": "does not start with", "--prefix=/map/ --match=(": "unclosed group"} {
 		e.expect(128, words("import repo -y "+flags), cause)
 	}
 	expectValues(t, client, "/map/", map[string]string{"mode": "fast", "db/url": "u"})
+}
+
+// Git checks out a submodule that was not fetched as an empty directory.
+func TestPruneDeletesNothingBelowAnEmptyDirectory(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours)
+	client, e, words := fixture.Client(t, m), newExplorer(t, m.Endpoint()), strings.Fields
+	const prune = "import clone --prefix /app/ --prune -y "
+	e.tree("clone/a", "1", "clone/lib/sub/.git", "gitdir")
+	expect.Succeeds(t)(nil, os.Mkdir(filepath.Join(e.Dir, "clone/unused"), 0o700))
+
+	// These keys only sort next to those of the empty directories, and a key with a lease is not deleted.
+	putAll(t, client, "/app/lib/sub", "old", "/app/lib/sub-2/b", "old", "/app/lib/subway", "old")
+	orPanic(client.Put(t.Context(), "/app/unused/lock", "held", clientv3.WithLease(orPanic(client.Grant(t.Context(), 600)).ID)))
+	e.expect(0, words(prune))
+	expectValues(t, client, "/app/", map[string]string{"a": "1", "unused/lock": "held"})
+
+	putAll(t, client, "/app/a", "old", "/app/b", "old", "/app/lib/sub/deep/c", "kept")
+	for _, flags := range []string{"", "--dry-run", "--only-prefix=/app/lib/"} {
+		e.expect(3, words(prune+flags), "lib/sub is empty", "submodule")
+	}
+	expectValues(t, client, "/app/", map[string]string{"a": "old", "b": "old", "lib/sub/deep/c": "kept", "unused/lock": "held"})
+	e.expect(0, words(prune+"--only-key=/app/b"))
+	e.expect(0, words("import clone --prefix /app/ -y"))
+	expectValues(t, client, "/app/", map[string]string{"a": "1", "lib/sub/deep/c": "kept", "unused/lock": "held"})
 }
 
 func TestPreviewShowsLossesFirstAndValuesOnRequest(t *testing.T) {

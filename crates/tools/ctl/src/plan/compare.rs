@@ -126,6 +126,13 @@ impl<'a> Plan<'a> {
         Ok(plan)
     }
 
+    /// Whether a key with `prefix` would be deleted.
+    pub(crate) fn deletes_below(&self, prefix: &[u8]) -> bool {
+        let is_before = |it: &Change<'_>| it.action == Action::Delete && *it.key < *prefix;
+        let next = self.changes.get(self.changes.partition_point(is_before));
+        next.is_some_and(|it| it.action == Action::Delete && it.key.starts_with(prefix))
+    }
+
     /// Whether the selected keys of the cluster are exactly those of the source.
     pub fn is_equal(&self) -> bool {
         self.changes.is_empty() && self.skipped.is_empty() && self.others == 0

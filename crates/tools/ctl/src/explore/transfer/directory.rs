@@ -32,16 +32,16 @@ struct Walk<'a, 'v> {
     /// The directories that are being read, without links.
     open: Vec<PathBuf>,
     paths: usize,
-    prunes: bool,
+    empty: Vec<Vec<u8>>,
     visit: &'a mut Visit<'v>,
 }
 
-/// Passes each file below `directory` to `visit`. With `prunes`, an empty subdirectory is refused.
-pub(super) fn read(directory: &Path, prunes: bool, visit: &mut Visit<'_>) -> Outcome {
-    let root = fs::canonicalize(directory).map_err(|error| failure(directory, &error))?;
+/// Passes each file below `typed` to `visit`. Returns the relative paths of empty directories.
+pub(super) fn read(typed: &Path, visit: &mut Visit<'_>) -> Outcome<Vec<Vec<u8>>> {
+    let root = fs::canonicalize(typed).map_err(|error| failure(typed, &error))?;
     let mut walk =
-        Walk { typed: directory, root: root.clone(), open: Vec::new(), paths: 0, prunes, visit };
-    walk.directory(root, Path::new(""))
+        Walk { typed, root: root.clone(), open: Vec::new(), paths: 0, empty: Vec::new(), visit };
+    walk.directory(root, Path::new("")).map(|()| walk.empty)
 }
 
 impl Walk<'_, '_> {
@@ -56,14 +56,7 @@ impl Walk<'_, '_> {
         let mut names: Vec<OsString> = listed.map_err(|error| failure(&typed, &error))?;
         let is_mounted = before.1.is_some();
         names.retain(|name| name != ".git" && !(is_mounted && name.as_bytes().starts_with(b"..")));
-        // The only empty directory that git checks out is a submodule that was not fetched.
-        if self.prunes && names.is_empty() && !self.open.is_empty() {
-            return Err(invalid(format!(
-                "{} is empty, so --prune would delete all keys below it; fetch it if it is a \
-                 submodule, and otherwise remove it",
-                text::line(typed.as_os_str().as_bytes())
-            )));
-        }
+        self.empty.extend(names.is_empty().then(|| relative.as_os_str().as_bytes().to_vec()));
         names.sort();
         self.open.push(real.clone());
         for name in names {

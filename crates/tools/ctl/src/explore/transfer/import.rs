@@ -1,6 +1,6 @@
 //! `import`: makes the keys of a cluster equal to an export or a directory.
 //!
-//! *Invariants.* Only `--prune` deletes, and never below an empty prefix or for an empty source.
+//! *Invariants.* Only `--prune` deletes, and never for an empty prefix, source or subdirectory.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -47,9 +47,18 @@ pub(crate) static IMPORT: Command = Command {
 };
 
 async fn run(call: &mut Call) -> Outcome<Outcome> {
-    let (source, kubernetes_revision) = load(call)?;
+    let (source, kubernetes_revision, empty) = load(call)?;
     let target = Target::connect(call).await?;
     let plan = Plan::make(&target, &source, &call.values, 0, &mut |_| Ok(())).await?;
+    let prefix = &source.selection.prefix[..];
+    // The only empty directory that git checks out is a submodule that was not fetched.
+    if let Some(name) = empty.iter().find(|it| plan.deletes_below(&[prefix, it, b"/"].concat())) {
+        return Err(invalid(format!(
+            "the subdirectory {} is empty, so --prune would delete the keys below it; fetch it if \
+             it is a submodule, and otherwise remove it",
+            text::line(name)
+        )));
+    }
     if kubernetes_revision > plan.revision {
         report(format!(
             "Warning: these Kubernetes objects are from revision {kubernetes_revision}, but the \
@@ -62,8 +71,8 @@ async fn run(call: &mut Call) -> Outcome<Outcome> {
 }
 
 /// Reads and checks the entire source. Also returns the revision of an export that has Kubernetes
-/// objects, or else 0.
-fn load(call: &Call) -> Outcome<(Source, i64)> {
+/// objects, or else 0, and the empty subdirectories.
+fn load(call: &Call) -> Outcome<(Source, i64, Vec<Vec<u8>>)> {
     let [typed] = call.exactly("import takes one file or directory, or - for stdin")?;
     let path = Path::new(OsStr::from_bytes(typed));
     let name = if typed == b"-" { "stdin".to_owned() } else { text::line(typed) };
@@ -77,7 +86,7 @@ fn load(call: &Call) -> Outcome<(Source, i64)> {
     let exported = reader.as_ref().map(|reader| &reader.selection.prefix);
     let selection = Selection::of(call, destination(call, exported, deletes)?)?;
     let mut spool = Spool::new(&std::env::temp_dir()).map_err(failed)?;
-    let (mut is_empty, mut has_objects) = (true, false);
+    let (mut is_empty, mut has_objects, mut empty) = (true, false, Vec::new());
     let mut add = |rest: &[u8], value: Vec<u8>, has_lease: bool| {
         let key = Bytes::from([&selection.prefix[..], rest].concat());
         is_empty = false;
@@ -100,7 +109,7 @@ fn load(call: &Call) -> Outcome<(Source, i64)> {
             add(&row.key[reader.selection.prefix.len()..], row.value, row.has_lease)?;
         }
     } else {
-        directory::read(path, deletes, &mut |rest, value| add(rest, value, false))?;
+        empty = directory::read(path, &mut |rest, value| add(rest, value, false))?;
     }
     if deletes && is_empty {
         return Err(invalid(format!(
@@ -114,7 +123,7 @@ fn load(call: &Call) -> Outcome<(Source, i64)> {
     }
     let revision = reader.as_ref().filter(|_| has_objects).map_or(0, |reader| reader.revision);
     let origin = Origin::Import(reader.map(|reader| reader.selection));
-    Ok((Source { origin, selection, rows, deletes }, revision))
+    Ok((Source { origin, selection, rows, deletes }, revision, empty))
 }
 
 /// The prefix in the cluster. `exported` is the prefix of an export, and `None` for a directory.
