@@ -93,6 +93,27 @@ func TestCtlRegister(t *testing.T) {
 	}
 }
 
+// TestCtlRegisterWithdrawsOnHangup requires that SIGHUP acts like SIGTERM, unless it is ignored as under nohup.
+func TestCtlRegisterWithdrawsOnHangup(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours)
+	client := fixture.Client(t, m)
+	start := func(disposition string) *held {
+		h := startLine(t, []string{"env", disposition, fixture.OwnTools(t).Ours, "ctl", "--endpoints=" + m.Endpoint(),
+			"register", "k", "v", "--ttl=600", "--command-timeout=1m"})
+		h.prints("registered")
+		return h
+	}
+	if code, said := start("--default-signal=HUP").stop(syscall.SIGHUP); code != 0 || fixture.CountKeys(client, "k") != 0 {
+		t.Fatalf("exit %d, with %d keys: %s", code, fixture.CountKeys(client, "k"), said)
+	}
+
+	h := start("--ignore-signal=HUP")
+	expect.Succeeds(t)(nil, h.cmd.Process.Signal(syscall.SIGHUP))
+	expect.ResultOf(client.Delete(t.Context(), "k"))(t)
+	h.prints("registered")
+}
+
 // TestCtlRegisterRenews requires that the lease is renewed while the command runs, and expires after a crash.
 func TestCtlRegisterRenews(t *testing.T) {
 	harness.Parallel(t)

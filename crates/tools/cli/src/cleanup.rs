@@ -46,19 +46,24 @@ fn watch() -> std::io::Result<()> {
     let wait = move || {
         tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
             let (mut interrupted, mut terminated) = (signal(interrupt)?, signal(terminate)?);
-            let mut hung_up =
-                (!is_hangup_ignored()).then(|| signal(SignalKind::hangup())).transpose()?;
+            let hung_up = hangup()?;
             let _unheard = ready.send(());
             tokio::select! {
                 _ = interrupted.recv() => end(interrupt),
                 _ = terminated.recv() => end(terminate),
-                Some(()) = async { hung_up.as_mut()?.recv().await } => end(SignalKind::hangup()),
+                Some(()) = hung_up => end(SignalKind::hangup()),
             }
         })
     };
     let thread: std::thread::JoinHandle<std::io::Result<()>> =
         std::thread::Builder::new().name("signals".to_owned()).spawn(wait)?;
     is_ready.recv().or_else(|_| thread.join().unwrap_or(Ok(())))
+}
+
+/// Installs a handler for SIGHUP, and waits for the signal. Yields `None` if SIGHUP is ignored.
+pub fn hangup() -> std::io::Result<impl Future<Output = Option<()>>> {
+    let listener = (!is_hangup_ignored()).then(|| signal(SignalKind::hangup())).transpose()?;
+    Ok(async move { listener?.recv().await })
 }
 
 /// Whether the command runs under `nohup`, which a handler would defeat. If that cannot be found

@@ -92,12 +92,13 @@ async fn run(call: &mut Call) -> Outcome {
     let client = Client::connect_unbounded(&settings).await?;
     let (time_max, lease) = (settings.command_timeout, Cell::new(None));
     let listing = Listing { client, key, value, ttl, time_max, lease, is_listed: Cell::new(false) };
-    let mut interrupts = Interrupts::new()?;
+    let (mut interrupts, hung_up) = (Interrupts::new()?, cli::cleanup::hangup().map_err(fail)?);
     let (sender, health) = watch::channel(words.is_empty());
     let ended = tokio::select! {
         Err(failure) = check.repeat(&sender) => Err(failure),
         Err(failure) = listing.follow(health) => Err(failure),
         () = interrupts.next() => Ok(()),
+        Some(()) = hung_up => Ok(()),
     };
     let withdrawn = listing.withdraw().await;
     ended.and(withdrawn)
