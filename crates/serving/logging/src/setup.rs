@@ -56,6 +56,17 @@ impl Default for Settings {
     }
 }
 
+impl Settings {
+    /// Replaces the path of each log file with the result of `locate`. `None` drops that output.
+    pub fn relocate_files(&mut self, locate: impl Fn(&str) -> Option<String>) {
+        let relocate = |name: &String| match (name.as_str(), file(name)) {
+            (DEFAULT | STDERR | STDOUT | JOURNAL, _) | (_, Err(_)) => Some(name.clone()),
+            (_, Ok(path)) => locate(&path.to_string_lossy()),
+        };
+        self.outputs = self.outputs.iter().filter_map(relocate).collect();
+    }
+}
+
 /// Validates the logging settings. An error has the flag's name and etcd's text.
 pub fn check(settings: &Settings) -> Result<(), (&'static str, String)> {
     match settings.logger.as_str() {

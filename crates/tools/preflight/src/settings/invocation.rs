@@ -185,14 +185,9 @@ impl Invocation {
         for path in [&mut config.limits, &mut config.audit_policy] {
             *path = self.locate(path).filter(|_| !path.is_empty()).unwrap_or_default();
         }
-        let located = config.log.outputs.iter().filter_map(|output| {
-            if matches!(&**output, "default" | "stderr" | "stdout" | "systemd/journal") {
-                return Some(output.clone());
-            }
-            let file = output.strip_prefix("file://").unwrap_or(output);
+        config.log.relocate_files(|file| {
             self.locate(file).filter(|_| file.starts_with('/') || self.knows_working_dir())
         });
-        config.log.outputs = located.collect();
     }
 
     /// Replaces the paths of certificates and keys in `config` by those of this process. Returns
