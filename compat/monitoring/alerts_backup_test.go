@@ -1,6 +1,7 @@
 package monitoring
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -42,8 +43,12 @@ func alertBackupOutage(t *testing.T) {
 	awaitBackupGauge(t, m, `quorate_backup_failing{activity="upload"}`)
 	stop()
 	// The lag is measured by the member's real clock.
-	time.Sleep(time.Minute)
-	expect.Eventually(t, "the lag exceeds a minute", func() bool { return observe.Scrape(m)["quorate_backup_lag_seconds"] > 60 })
+	expect.Retry(t, 2*time.Minute, 250*time.Millisecond, "the lag exceeds a minute", func() error {
+		if lag := observe.Scrape(m)["quorate_backup_lag_seconds"]; lag <= 60 {
+			return fmt.Errorf("it is %.0f s", lag)
+		}
+		return nil
+	})
 	p.scrape(24, time.Millisecond)
 	p.expect([]string{"quorateBackupBehind", "quorateBackupFailing"})
 	p.scrape(210, time.Millisecond) // until two intervals and 30 minutes have passed
