@@ -537,7 +537,9 @@ pub(super) const PROOFS: &[Proof] = &[
                 time, both in place and by adding new members. The application notices only \
                 delays. Both builds can lead a mixed cluster and send each other snapshots, with \
                 equal HashKV. A cluster with users, TLS, a backup, a replica and --auto-join is \
-                upgraded under load, also after a restore or --force-new-cluster.",
+                upgraded under load, also after a restore or --force-new-cluster, and can go back \
+                before its last member is upgraded. preflight finds the settings that the \
+                changelog names on a running member of that release.",
         commands: &[
             BUILD,
             // The tests build that release from git.
@@ -549,6 +551,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^(TestMixedClusterAgrees.*|TestLaggingMemberCatchesUpBySnapshot)$",
                 &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
             ),
+            long!("^TestPreflightFindsSettingsOfLastRelease$", &[]),
             long!("^(TestUpgradeWith.*|TestUpgradeOf.*)$", &[]),
         ],
     },

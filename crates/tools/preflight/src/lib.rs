@@ -137,7 +137,9 @@ async fn check_and_print(call: &mut Call) -> Outcome<Verdict> {
         if settings.config.force_new_cluster {
             procedure::check_forced_start(&observed, &mut report);
         }
-        if observed.version() >= Some(base::etcd::LINE) && !observed.is_own_quorate {
+        if observed.is_own_quorate {
+            settings.check_changed(&mut report);
+        } else if observed.version() >= Some(base::etcd::LINE) {
             settings.check_removed(&mut report);
         }
         v2::check_leftover_setting(settings, &observed, &connection, &mut report).await;

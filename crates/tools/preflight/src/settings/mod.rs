@@ -59,6 +59,32 @@ struct OldCa {
 }
 
 impl Settings {
+    /// Reports the settings whose effect has changed since Quorate 1.3. Only the operator knows
+    /// whether a client depends on the old effect.
+    pub(crate) fn check_changed(&self, report: &mut Report) {
+        let (config, hosts) = (&self.config, &self.config.host_whitelist);
+        let mut warn = |message, remedy| report.warning(Topic::Settings, message, remedy);
+        if config.cors.is_empty() {
+            let remedy = "If such a page calls the HTTP API, add its origin.";
+            warn("--cors is empty, so web pages of other origins are refused", remedy);
+        }
+        let mut urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
+        if hosts.iter().all(|it| it == "*") && !urls.all(|it| it.scheme().is_tls()) {
+            let remedy = "If they use another name without TLS, set --host-whitelist='*,NAME'.";
+            warn("--host-whitelist lets browsers use only addresses and advertised names", remedy);
+        }
+        if config.auto_compaction_when_full {
+            warn("--auto-compaction-when-full discards history", "Remove it if you need history.");
+        } else {
+            let remedy = "Run `ctl compact` after deleting keys, or set the flag.";
+            warn("without --auto-compaction-when-full, a full member keeps deleted keys", remedy);
+        }
+        if config.enable_pprof {
+            let remedy = "Provide one, and add ?debug=1 to /debug/pprof/goroutine to get text.";
+            warn("--enable-pprof needs a writable temporary directory for heap profiles", remedy);
+        }
+    }
+
     /// Reports the variables and file keys that etcd 3.7 ignores, but Quorate applies. Call this if
     /// the member runs that release.
     pub(crate) fn check_removed(&self, report: &mut Report) {
