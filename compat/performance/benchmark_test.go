@@ -35,7 +35,7 @@ func TestMeasureGoClient(t *testing.T) {
 		{"large-1", benchmark{"put of 4 KiB", 1, 20000, putArguments + " --val-size=4096"}.run},
 		{"mixed-1", benchmark{"mixed transactions", 1, 4000, mixedArguments}.run},
 		{"memory", memoryAfterLoading},
-	})
+	}, againstLastRelease(t))
 }
 
 // benchmark is one run of the tool on a new cluster that has the key "k".
@@ -81,11 +81,11 @@ func (b benchmark) run(t *testing.T, s server) []figure {
 	}
 	row := fmt.Sprintf("%s, cluster of %d: ", b.title, b.members)
 	return []figure{
-		{row + "requests per second", last("Requests/sec:")},
-		{row + "p50, ms", 1000 * last(" 50% in ")},
-		{row + "p99, ms", 1000 * last(" 99% in ")},
-		{row + "CPU per request, us", (after - before).Seconds() * 1e6 / float64(b.requests)},
-		{row + "peak memory, MiB", float64(peaks)},
+		{row + "requests per second", last("Requests/sec:"), throughputRule},
+		{row + "p50, ms", 1000 * last(" 50% in "), p50Rule},
+		{row + "p99, ms", 1000 * last(" 99% in "), p99Rule},
+		{row + "CPU per request, us", (after - before).Seconds() * 1e6 / float64(b.requests), cpuRule},
+		{row + "peak memory, MiB", float64(peaks), memoryRule},
 	}
 }
 
@@ -105,5 +105,5 @@ func memoryAfterLoading(t *testing.T, s server) []figure {
 	time.Sleep(time.Second)
 	resident, _, err := c.members[0].Memory()
 	c.must(err)
-	return []figure{{"resident memory with 200,000 keys, MiB", float64(resident)}}
+	return []figure{{"resident memory with 200,000 keys, MiB", float64(resident), memoryRule}}
 }

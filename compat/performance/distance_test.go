@@ -34,7 +34,7 @@ func TestMeasureDistantMembers(t *testing.T) {
 					millis = append(millis, time.Since(start).Seconds()*1000)
 				}
 				row := fmt.Sprintf("%s at %s, ms", name, []string{"the leader", "a follower"}[i])
-				figures = append(figures, figure{row, measure.MedianOf(millis)})
+				figures = append(figures, figure{row, measure.MedianOf(millis), unjudged})
 			}
 			timed("put", func() { must(client.Put(ctx, "key", "value")) })
 			timed("get", func() { must(client.Get(ctx, "key")) })

@@ -48,8 +48,8 @@ func renewalsAtFullLoad(t *testing.T, s server) []figure {
 
 func byThread(t *testing.T, s server, load string, cost cost) []figure {
 	figures := []figure{
-		{load + ": busiest serial thread (etcd: all CPU), us", cost.cpu},
-		{load + ": all CPU, us", cost.cpu},
+		{load + ": busiest serial thread (etcd: all CPU), us", cost.cpu, cpuRule},
+		{load + ": all CPU, us", cost.cpu, cpuRule},
 	}
 	if s.kind == harness.Real {
 		return figures
@@ -60,7 +60,7 @@ func byThread(t *testing.T, s server, load string, cost cost) []figure {
 	figures[0].value = 0
 	for _, name := range serialThreads {
 		figures[0].value = max(figures[0].value, cost.threads[name])
-		figures = append(figures, figure{load + ": thread " + name + ", us", cost.threads[name]})
+		figures = append(figures, figure{load + ": thread " + name + ", us", cost.threads[name], unjudged})
 	}
 	return figures
 }
@@ -70,10 +70,10 @@ func updatesOverTLS(t *testing.T, s server) []figure {
 	c := launch(t, s, 3, 3, true)
 	cost, latencies := updateObjects(c, 3, 4096, 12)
 	return []figure{
-		{"mutual TLS: CPU per update of 4 KiB, us", cost.cpu},
-		{"mutual TLS: updates per second", cost.perSecond},
-		{"mutual TLS: p99, ms", measure.P99Millis(latencies)},
-		{"mutual TLS: peak memory of a member, MiB", c.peakMiB()},
+		{"mutual TLS: CPU per update of 4 KiB, us", cost.cpu, cpuRule},
+		{"mutual TLS: updates per second", cost.perSecond, throughputRule},
+		{"mutual TLS: p99, ms", measure.P99Millis(latencies), p99Rule},
+		{"mutual TLS: peak memory of a member, MiB", c.peakMiB(), memoryRule},
 	}
 }
 

@@ -84,16 +84,16 @@ func (l podLoad) send(c *cluster, duration time.Duration, observe func(*pb.Statu
 	}
 	changes := rows["pod created"].Requests + rows["pod updated"].Requests + rows["pod deleted"].Requests
 	return []figure{
-		{"failed requests", float64(failed)},
-		{"changes of pods a second", float64(changes) / rows["renewal"].Seconds},
-		{"compactions", float64(rows["compaction"].Requests)},
-		{"slowest compaction, s", rows["compaction"].Latency.Slowest},
-		{"p99 of updates of pods, ms", rows["pod updated"].p99Millis()},
-		{"p99 of writes between compactions, ms", rows["write between"].p99Millis()},
-		{"p99 of writes during compactions, ms", rows["write during"].p99Millis()},
-		{"most in use, GB", float64(inUse) / 1e9},
-		{"largest file, GB", float64(file) / 1e9},
-		{"peak memory, MiB", peak},
+		{"failed requests", float64(failed), unjudged},
+		{"changes of pods a second", float64(changes) / rows["renewal"].Seconds, unjudged},
+		{"compactions", float64(rows["compaction"].Requests), unjudged},
+		{"slowest compaction, s", rows["compaction"].Latency.Slowest, unjudged},
+		{"p99 of updates of pods, ms", rows["pod updated"].p99Millis(), unjudged},
+		{"p99 of writes between compactions, ms", rows["write between"].p99Millis(), unjudged},
+		{"p99 of writes during compactions, ms", rows["write during"].p99Millis(), unjudged},
+		{"most in use, GB", float64(inUse) / 1e9, unjudged},
+		{"largest file, GB", float64(file) / 1e9, unjudged},
+		{"peak memory, MiB", peak, unjudged},
 	}
 }
 
@@ -115,7 +115,7 @@ func (l podLoad) sustain(t *testing.T, s server, duration time.Duration) []figur
 	if figures == nil {
 		return nil
 	}
-	return append(figures, figure{"longest backlog, s", longest.Seconds()})
+	return append(figures, figure{"longest backlog, s", longest.Seconds(), unjudged})
 }
 
 // TestMeasureLargePods sends the load to one member. The size scales with the time, so a run has about ten compactions.
@@ -158,7 +158,7 @@ func largePodsInACluster(t *testing.T, s server) []figure {
 	timed := func(row string, chore func()) {
 		begun := time.Now()
 		chore()
-		chores = append(chores, figure{row, time.Since(begun).Seconds()})
+		chores = append(chores, figure{row, time.Since(begun).Seconds(), unjudged})
 	}
 	replace := func(row string) {
 		c.all.Remove(leaving)
@@ -205,7 +205,7 @@ func largePodsInACluster(t *testing.T, s server) []figure {
 			t.Errorf("%s lacks %d pods after the restore", m.Name, missing)
 		}
 	}
-	return append(append(figures, figure{"snapshot, GB", float64(expect.ResultOf(os.Stat(file))(t).Size()) / 1e9}), chores...)
+	return append(append(figures, figure{"snapshot, GB", float64(expect.ResultOf(os.Stat(file))(t).Size()) / 1e9, unjudged}), chores...)
 }
 
 // awaitLeader waits until a member has the revision of the first member, which leads.

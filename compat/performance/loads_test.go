@@ -33,7 +33,7 @@ func largePuts(t *testing.T, s server) []figure {
 	const puts = 20000
 	c := launch(t, s, 1, 16, false)
 	cost := c.costOf(func() { putKeys(c, puts, randomValue(4096)) })
-	return []figure{{"one member: CPU per put of 4 KiB, us", cost.cpu}}
+	return []figure{{"one member: CPU per put of 4 KiB, us", cost.cpu, cpuRule}}
 }
 
 // mixedLoad sends two transactions that read 1,000 keys for each transaction that writes one key.
@@ -77,7 +77,7 @@ func (l *mixedLoad) run(t *testing.T, s server) []figure {
 	requests.Wait()
 	slices.Sort(writes)
 	return []figure{
-		{"mixed transactions: p99 of writes, ms", measure.P99Millis(writes)},
-		{"mixed transactions: offered per second", l.rate},
+		{"mixed transactions: p99 of writes, ms", measure.P99Millis(writes), p99Rule},
+		{"mixed transactions: offered per second", l.rate, unjudged},
 	}
 }

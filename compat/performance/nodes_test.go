@@ -28,6 +28,9 @@ const (
 	attemptsPerStep = 2
 )
 
+// nodesRule has a wide margin, because the search has coarse steps, and a pause of the disk can end it early.
+var nodesRule = &measure.Rule{Margin: 1.5, HigherIsBetter: true}
+
 // benchResult is a row of `quorate bench kubernetes`.
 type benchResult struct {
 	Name             string
@@ -87,16 +90,24 @@ func (c *cluster) benchKubernetes(sample func() (goesOn bool), flags ...string) 
 
 // TestMeasureNodes finds the number of Kubernetes nodes, with ten pods each, at which three members with mutual TLS fail no
 // request and answer each kind of write with a p99 below 100 ms.
-func TestMeasureNodes(t *testing.T) { compareRounds(t, 1, []load{{"nodes", mostNodes}}) }
+func TestMeasureNodes(t *testing.T) {
+	compareRounds(t, 1, []load{{"nodes", mostNodes}}, againstLastRelease(t))
+}
 
 func mostNodes(t *testing.T, s server) (figures []figure) {
 	nodesMax := harness.Scaled(t, "nodes at most", nodesFirst, 512_000)
 	seconds := harness.Scaled(t, "seconds", 3, 30)
 	served, tooMany := 0, 0
+	// Only the first step has the same load for every server.
+	var firstCores float64
 	try := func(nodes int) {
 		for range attemptsPerStep {
 			ran := t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-				if found, isServed := serveNodes(t, s, nodes, seconds); isServed {
+				found, cores, isServed := serveNodes(t, s, nodes, seconds)
+				if nodes == nodesFirst {
+					firstCores = cores
+				}
+				if isServed {
 					served, figures = nodes, found
 				}
 			})
@@ -115,15 +126,17 @@ func mostNodes(t *testing.T, s server) (figures []figure) {
 	for round := 0; tooMany > 0 && round < bisections; round++ {
 		try((served + tooMany) / 2)
 	}
-	row := "nodes"
 	if tooMany == 0 {
-		row = "nodes, at least: the run has not found the limit"
+		t.Logf("evidence: %s serves at least %d nodes: the run has not found the limit", s.name, served)
 	}
-	return append([]figure{{row, float64(served)}}, figures...)
+	return append([]figure{
+		{"nodes", float64(served), nodesRule},
+		{fmt.Sprintf("busy cores of all members with %d nodes", nodesFirst), firstCores, cpuRule},
+	}, figures...)
 }
 
 // serveNodes sends the load of that many nodes at its fixed rate. A thread that uses a whole core limits any machine.
-func serveNodes(t *testing.T, s server, nodes, seconds int) (figures []figure, isServed bool) {
+func serveNodes(t *testing.T, s server, nodes, seconds int) (figures []figure, busyCores float64, isServed bool) {
 	c := launch(t, s, 3, 3, true, quiet, ampleQuota)
 	type sample struct {
 		at      time.Time
@@ -148,7 +161,8 @@ func serveNodes(t *testing.T, s server, nodes, seconds int) (figures []figure, i
 	for _, kind := range []string{"renewal", "pod created", "pod updated", "pod deleted"} {
 		p99 = max(p99, rows[kind].p99Millis())
 	}
-	figures = []figure{{"p99 of the slowest kind of write, ms", p99}, {"busy cores of all members", cores(last.all - first.all)}}
+	busyCores = cores(last.all - first.all)
+	figures = []figure{{"p99 of the slowest kind of write, ms", p99, unjudged}, {"busy cores of all members", busyCores, unjudged}}
 	busiest := map[string]float64{}
 	for member, threads := range last.threads {
 		for name, used := range threads {
@@ -157,9 +171,9 @@ func serveNodes(t *testing.T, s server, nodes, seconds int) (figures []figure, i
 	}
 	for _, name := range slices.Sorted(maps.Keys(busiest)) {
 		if s.kind != harness.Real && busiest[name] >= 0.1 {
-			figures = append(figures, figure{"thread " + name + " on its busiest member, % of a core", busiest[name]})
+			figures = append(figures, figure{"thread " + name + " on its busiest member, % of a core", busiest[name], unjudged})
 		}
 	}
-	t.Logf("%d failed requests, a p99 of %.0f ms, and %.2f busy cores", failed, p99, cores(last.all-first.all))
-	return figures, failed == 0 && p99 < writeP99Max
+	t.Logf("%d failed requests, a p99 of %.0f ms, and %.2f busy cores", failed, p99, busyCores)
+	return figures, busyCores, failed == 0 && p99 < writeP99Max
 }
