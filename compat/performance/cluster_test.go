@@ -34,6 +34,8 @@ type cluster struct {
 	clients []*clientv3.Client
 	// tlsFlags let a tool connect, if the members require certificates.
 	tlsFlags []string
+	// tlsConfig does the same for a client.
+	tlsConfig *tls.Config
 }
 
 func launch(t *testing.T, s server, members, connections int, mutualTLS bool, flags ...string) *cluster {
@@ -41,10 +43,9 @@ func launch(t *testing.T, s server, members, connections int, mutualTLS bool, fl
 	t.Cleanup(cancel)
 	prepared := harness.NewCluster(t, false, slices.Repeat([]harness.Kind{s.kind}, members), flags...)
 	c := &cluster{t: t, ctx: ctx, all: prepared, members: prepared.Members}
-	var config *tls.Config
 	if mutualTLS {
 		dir := requireCertificates(t, prepared)
-		config, c.tlsFlags = dir.Config("good"), dir.CtlFlags("good")
+		c.tlsConfig, c.tlsFlags = dir.Config("good"), dir.CtlFlags("good")
 	}
 	for _, m := range c.members {
 		m.Bin, m.Env = s.binary, []string{"ETCD_VERIFY="}
@@ -52,7 +53,7 @@ func launch(t *testing.T, s server, members, connections int, mutualTLS bool, fl
 	}
 	for i := range connections {
 		endpoints := []string{c.members[i%members].Endpoint()}
-		client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: config, Logger: zap.NewNop()})
+		client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: c.tlsConfig, Logger: zap.NewNop()})
 		c.must(err)
 		t.Cleanup(func() { client.Close() })
 		_, err = client.Get(ctx, "ready")
