@@ -116,6 +116,9 @@ fn job(root: &Path, line: &Line, options: &Options) -> Result<Job> {
         let path = format!("{}:{}", root.join(KUBERNETES).display(), std::env::var("PATH")?);
         job = job.env("PATH", &path);
     }
+    if line.needs_last_release {
+        job = job.env("COMPAT_BEFORE", &qualify::last_release(root)?.to_string_lossy());
+    }
     Ok(job)
 }
 
@@ -187,6 +190,7 @@ mod tests {
             words: &["sim", "--seeds", "SEED+2000/40", "-j", "2"],
             fails: false,
             needs_kubernetes: false,
+            needs_last_release: false,
         };
         let options = Options::parse(&["--percent", "10"]).unwrap();
         assert_eq!(sizes(&[line], &options), ["crash seeds: 5", "seeds: 200"]);
@@ -201,6 +205,7 @@ mod tests {
             words,
             fails: false,
             needs_kubernetes: false,
+            needs_last_release: false,
         };
         let commands = [
             line(&["echo", "    a_test.go:9: scaled size: kills: 100"]),

@@ -18,11 +18,17 @@ pub(super) struct Line {
     pub(super) fails: bool,
     /// Whether the command runs the servers that [`KUBERNETES`] builds.
     pub(super) needs_kubernetes: bool,
+    /// Whether the command measures the published binary of the last release as its baseline.
+    pub(super) needs_last_release: bool,
 }
 
 impl Line {
     const fn with_kubernetes(self) -> Line {
         Line { needs_kubernetes: true, ..self }
+    }
+
+    const fn with_last_release(self) -> Line {
+        Line { needs_last_release: true, ..self }
     }
 
     /// The pattern of a Go test command that ends with `-run PATTERN`. Its packages are looked up.
@@ -54,7 +60,14 @@ const fn line(
     environment: &'static [(&'static str, &'static str)],
     words: &'static [&'static str],
 ) -> Line {
-    Line { folder, environment, words, fails: false, needs_kubernetes: false }
+    Line {
+        folder,
+        environment,
+        words,
+        fails: false,
+        needs_kubernetes: false,
+        needs_last_release: false,
+    }
 }
 
 const fn failing(
@@ -301,15 +314,29 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "Measures CPU and memory under etcd's `benchmark` tool, which uses etcd's Go client, \
                 in five alternating rounds. CPU and memory are summed over the members. For mixed \
                 transactions, the rate and the latencies are those of the writes. Also measures \
-                the memory after 200,000 keys were loaded.",
-        commands: &[DIST, long!("^TestMeasureGoClient$", MEASURED)],
+                the memory after 200,000 keys were loaded. No figure is clearly worse than in the \
+                last release.",
+        commands: &[DIST, long!("^TestMeasureGoClient$", MEASURED).with_last_release()],
     },
     Proof {
         name: "write-path",
         claim: "Measures writes with etcd's Go client beside etcd: the busiest serial thread, \
                 Kubernetes updates on three members with mutual TLS, large puts, and the latency \
-                of writes among large reads at the same offered rate.",
-        commands: &[DIST, long!("^TestMeasureWritePath$", MEASURED)],
+                of writes among large reads at the same offered rate. No load is clearly worse \
+                than in the last release.",
+        commands: &[DIST, long!("^TestMeasureWritePath$", MEASURED).with_last_release()],
+    },
+    Proof {
+        name: "breadth",
+        claim: "Measures the CPU time of the features beside put, get and list, through gRPC, \
+                HTTP, the proxies and the tools, beside etcd and at two sizes that are drawn from \
+                the seed. No step is clearly worse than in the last release, or takes more than 15 \
+                times the CPU at ten times the size.",
+        commands: &[
+            DIST,
+            long!("^TestMeasureBreadth$", &[DIST_BINARY, SCALE, ("COMPAT_SEED", "SEED")])
+                .with_last_release(),
+        ],
     },
     Proof {
         name: "links",
@@ -449,8 +476,10 @@ pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "nodes",
         claim: "Measures beside etcd how many Kubernetes nodes three members serve over TLS while \
-                the p99 of writes stays below 100 ms, and the CPU time of each thread at that load.",
-        commands: &[DIST, long!("^TestMeasureNodes$", MEASURED)],
+                the p99 of writes stays below 100 ms, and the CPU time of each thread at that load. \
+                Neither that number nor the CPU time for 2,000 nodes is clearly worse than in the \
+                last release.",
+        commands: &[DIST, long!("^TestMeasureNodes$", MEASURED).with_last_release()],
     },
     Proof {
         name: "neighbours",

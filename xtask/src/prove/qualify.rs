@@ -48,6 +48,7 @@ const PARTS: &[(&str, u32)] = &[
     ("scale", 10),
     ("go-client", 60),
     ("write-path", 60),
+    ("breadth", 100),
     ("restarts", 60),
     ("kubernetes-reads", 60),
     ("nodes", 100),
@@ -109,7 +110,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
             let job = Job::cargo(&Vec::from_iter(
                 ["xtask", "prove"].into_iter().chain(command.split(' ')),
             ));
-            let job = job.env("COMPAT_BEFORE", &released).env("COMPAT_RELEASED", &released);
+            let job = job.env("COMPAT_RELEASED", &released);
             // A failure is in the table, and the other proofs still run.
             let _in_the_table = job.run(root);
         }
@@ -122,7 +123,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
 }
 
 /// The binary of the last release, which is built once.
-fn last_release(root: &Path) -> Result<PathBuf> {
+pub(super) fn last_release(root: &Path) -> Result<PathBuf> {
     let source = root.join("target/released").join(LAST_RELEASE);
     let binary = source.join("quorate-dist");
     if !binary.exists() {
