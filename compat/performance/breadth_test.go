@@ -61,7 +61,7 @@ func TestMeasureBreadth(t *testing.T) {
 				return t.Run(fmt.Sprint(size), func(t *testing.T) {
 					subject.steps(&trial{cluster: &cluster{t: t}, server: s, size: size, dir: t.TempDir(),
 						record: func(step string, millis float64) {
-							figures = append(figures, figure{subject.name + ": " + step + suffix, millis, stepRule})
+							figures = append(figures, figure{subject.name + ": " + step + suffix, millis, ruleOfStep(step)})
 						}})
 				})
 			}
@@ -72,6 +72,15 @@ func TestMeasureBreadth(t *testing.T) {
 		}})
 	}
 	compareRounds(t, harness.Scaled(t, "rounds", 1, 3), loads, againstLastRelease(t), growsWithItsSize)
+}
+
+// ruleOfStep allows for the one intended rise since 1.3: `ctl lock` starts a second process, which stops the program
+// if ctl is killed. The allowance ends when the next release becomes the baseline.
+func ruleOfStep(step string) *measure.Rule {
+	if step == "ctl lock" && harness.ReleasedCommit == "3a0c3170" {
+		return &measure.Rule{Margin: 2 * stepRule.Margin, Floor: stepRule.Floor}
+	}
+	return stepRule
 }
 
 // growsWithItsSize is the check that a step does not grow much faster than its size.
