@@ -5,8 +5,8 @@
 //!    counted. When the output works again, a log line reports the count.
 //! 2. [`flush`] waits at most [`FLUSH_MAX`] for all queues together.
 
-use std::collections::VecDeque;
 use std::io::{self, IsTerminal as _, Write};
+use std::mem::take;
 use std::panic::Location;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,6 +37,10 @@ pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// The minimum interval between reports of dropped lines while the queue is still backed up.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long lines gather after a write, unless a caller waits for one. Waking the writer for each
+/// line would cost more than the request that it describes.
+const GATHER_TIME: Duration = Duration::from_millis(2);
+
 /// The log message that reports dropped lines.
 const LOST: &str = "log lines were dropped";
 
@@ -57,8 +61,14 @@ type Receipt = oneshot::Sender<()>;
 
 #[derive(Default)]
 struct State {
-    entries: VecDeque<(Entry, Option<Receipt>)>,
+    entries: Vec<Entry>,
+    receipts: Vec<Receipt>,
+    /// The number of lines that the writer thread has taken, and has yet to write.
+    taken: usize,
+    /// The size of the queued lines and the taken ones.
     bytes: usize,
+    /// Whether the writer thread waits without a timeout.
+    is_asleep: bool,
     /// The number of dropped lines that have not been reported yet.
     lost: u64,
     /// The total number of dropped lines.
@@ -230,8 +240,9 @@ impl Output {
             return;
         }
         state.bytes += entry.bytes.len();
-        state.entries.push_back((entry, receipt));
-        if state.writing_since.is_none() {
+        state.entries.push(entry);
+        state.receipts.extend(receipt);
+        if take(&mut state.is_asleep) || !state.receipts.is_empty() {
             self.arrived.notify_one();
         }
     }
@@ -251,86 +262,82 @@ impl Output {
                 break;
             }
         }
-        state.lost + state.entries.len() as u64 + u64::from(state.writing_since.is_some())
+        state.lost + (state.entries.len() + state.taken) as u64
     }
 
     fn run(&self, mut sink: Box<dyn Sink>) {
         let mut reported: Option<Instant> = None;
-        // Group commit: one sync covers all lines that were queued when the first line that needs a
-        // receipt was written.
-        let (mut receipts, mut lines_until_sync) = (Vec::new(), 0);
-        while let Some((entry, receipt)) = self.next() {
-            lines_until_sync = match receipts.is_empty() {
-                true => self.state.lock().entries.len(),
-                false => lines_until_sync - 1,
-            };
-            receipts.extend(receipt);
-            let is_written = self.retry(&mut receipts, || sink.write(&entry));
-            if lines_until_sync == 0 && !receipts.is_empty() {
+        while let Some((entries, mut receipts)) = self.next() {
+            let mut rest = &entries[..];
+            while !rest.is_empty() {
+                let written = self.retry(&mut receipts, || sink.write_some(rest));
+                let done = rest.split_off(..written.unwrap_or(1)).unwrap_or_default();
+                let mut state = self.state.lock();
+                state.bytes -= done.iter().map(|entry| entry.bytes.len()).sum::<usize>();
+                (state.taken, state.writing_since) = (rest.len(), Some(Instant::now()));
+                if written.is_none() {
+                    state.lose();
+                    continue;
+                }
+                let is_due = rest.is_empty() && state.entries.is_empty()
+                    || reported.is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL);
+                let missing = if is_due { state.lost } else { 0 };
+                drop(state);
+                if missing > 0 && sink.write(&(self.missing)(missing)).is_ok() {
+                    reported = Some(Instant::now());
+                    self.state.lock().lost -= missing;
+                }
+            }
+            if !receipts.is_empty() {
                 self.retry(&mut receipts, || sink.sync());
                 // Ignore send errors: the caller may have stopped waiting.
-                receipts.drain(..).for_each(|receipt| receipt.send(()).unwrap_or_default());
+                receipts.into_iter().for_each(|receipt| receipt.send(()).unwrap_or_default());
             }
-            let missing = {
-                let mut state = self.state.lock();
-                state.bytes -= entry.bytes.len();
-                if !is_written {
-                    state.lose();
-                }
-                let is_due = state.entries.is_empty()
-                    || reported.is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL);
-                if is_written && is_due { state.lost } else { 0 }
-            };
-            if missing > 0 && sink.write(&(self.missing)(missing)).is_ok() {
-                reported = Some(Instant::now());
-                self.state.lock().lost -= missing;
-            }
-            let mut state = self.state.lock();
-            state.writing_since = None;
-            if state.entries.is_empty() {
-                self.written.notify_all();
-            }
+            self.state.lock().writing_since = None;
+            self.written.notify_all();
         }
         self.written.notify_all();
     }
 
-    /// Runs `write` and returns whether it succeeded. With [`Overflow::Retain`], retries until it
+    /// Runs `write` and returns its result, if any. With [`Overflow::Retain`], retries until it
     /// succeeds or the output is closed. A failure drops the receipts, which notifies their
     /// callers.
-    fn retry(
+    fn retry<T>(
         &self,
         receipts: &mut Vec<Receipt>,
-        mut write: impl FnMut() -> io::Result<()>,
-    ) -> bool {
+        mut write: impl FnMut() -> io::Result<T>,
+    ) -> Option<T> {
         loop {
-            let is_written = write().is_ok();
+            let written = write().ok();
             let mut state = self.state.lock();
-            state.is_failing = !is_written && self.overflow == Overflow::Retain;
-            if !is_written {
+            state.is_failing = written.is_none() && self.overflow == Overflow::Retain;
+            if written.is_none() {
                 receipts.clear();
             }
             if !state.is_failing || state.is_closed {
-                return is_written;
+                return written;
             }
             drop(state);
             std::thread::sleep(RETRY_INTERVAL);
         }
     }
 
-    /// Blocks until a line is queued and returns it. Returns `None` when the output is closed and
-    /// empty.
-    fn next(&self) -> Option<(Entry, Option<Receipt>)> {
+    /// Blocks until lines are queued, and takes them all, so that they share one sync. Returns
+    /// `None` when the output is closed and empty.
+    fn next(&self) -> Option<(Vec<Entry>, Vec<Receipt>)> {
         let mut state = self.state.lock();
-        loop {
-            if let Some(entry) = state.entries.pop_front() {
-                state.writing_since = Some(Instant::now());
-                return Some(entry);
-            }
+        if state.receipts.is_empty() {
+            self.arrived.wait_for(&mut state, GATHER_TIME);
+        }
+        while state.entries.is_empty() {
             if state.is_closed {
                 return None;
             }
+            state.is_asleep = true;
             self.arrived.wait(&mut state);
         }
+        (state.taken, state.writing_since) = (state.entries.len(), Some(Instant::now()));
+        Some((take(&mut state.entries), take(&mut state.receipts)))
     }
 }
 

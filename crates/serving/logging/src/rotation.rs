@@ -230,13 +230,24 @@ impl RotatedFile {
 
 impl Sink for RotatedFile {
     fn write(&mut self, entry: &Entry) -> io::Result<()> {
-        let more = entry.bytes.len() as u64;
-        let open = self.ready(more)?;
-        let written = open.lines.write(&entry.bytes);
-        // A failed write may have written part of the line, so read the size from the file.
+        self.write_some(std::slice::from_ref(entry)).map(drop)
+    }
+
+    fn write_some(&mut self, entries: &[Entry]) -> io::Result<usize> {
+        let size = |entry: &Entry| entry.bytes.len() as u64;
+        let bytes_max = self.bytes_max;
+        let open = self.ready(size(&entries[0]))?;
+        // Only single lines reach a pipe in one piece, beside those of other writers.
+        let mut room = if open.is_file { bytes_max.saturating_sub(open.bytes) } else { 0 };
+        let fitting = entries.iter().map_while(|it| room.checked_sub(size(it)).map(|it| room = it));
+        let entries = &entries[..fitting.count().max(1)];
+        let written = open.lines.write_some(entries);
+        // A failed write may have written part of a line, so read the size from the file.
         open.bytes = match written {
-            Ok(()) => open.bytes + more,
-            Err(_) => open.file.metadata().map_or(open.bytes, |metadata| metadata.size()),
+            Ok(count) if count == entries.len() => {
+                open.bytes + entries.iter().map(size).sum::<u64>()
+            }
+            _ => open.file.metadata().map_or(open.bytes, |metadata| metadata.size()),
         };
         written
     }

@@ -25,6 +25,12 @@ pub trait Sink: Send {
     /// Writes a line. After an error, the line may be missing or partially written.
     fn write(&mut self, entry: &Entry) -> io::Result<()>;
 
+    /// Writes some of the first `entries`, and returns how many. It fails only if it has written
+    /// none of them completely.
+    fn write_some(&mut self, entries: &[Entry]) -> io::Result<usize> {
+        self.write(&entries[0]).map(|()| 1)
+    }
+
     /// Makes the written lines durable. Does nothing unless the destination is a regular file.
     fn sync(&mut self) -> io::Result<()> {
         Ok(())
@@ -53,6 +59,27 @@ impl<W: Write> Lines<W> {
             self.write_all(b"\n")?;
         }
         self.write_all(line)
+    }
+
+    /// Like [`Sink::write_some`], with one system call for many lines.
+    pub(super) fn write_some(&mut self, entries: &[Entry]) -> io::Result<usize> {
+        if self.is_torn {
+            self.write_all(b"\n")?;
+        }
+        let joined = Vec::from_iter(entries.iter().map(|entry| &entry.bytes[..])).concat();
+        // An error shows again below.
+        let mut bytes = self.to.write(&joined).unwrap_or(0);
+        for (whole, entry) in entries.iter().enumerate() {
+            if bytes < entry.bytes.len() {
+                self.is_torn = bytes > 0;
+                return match self.write_all(&entry.bytes[bytes..]) {
+                    Err(_) if whole > 0 => Ok(whole),
+                    ended => ended.map(|()| whole + 1),
+                };
+            }
+            bytes -= entry.bytes.len();
+        }
+        Ok(entries.len())
     }
 
     fn write_all(&mut self, mut rest: &[u8]) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! Tests of log line encoding, queues, sinks and rotation.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::panic::Location;
@@ -16,7 +17,7 @@ use super::Settings;
 use super::line::Line;
 use super::output::{BYTES_MAX, Entry, LINES_MAX, Output, Overflow, missing_lines};
 use super::rotation::{RotatedFile, Rules};
-use super::sink::{ReopenedFile, Sink};
+use super::sink::{Lines, ReopenedFile, Sink};
 use super::*;
 
 /// Encodes a line with the current time. Tests ignore the time, which depends on the machine's time
@@ -201,6 +202,52 @@ fn failed_writes_are_counted() {
     let record = record.lock();
     assert_eq!(record.lines[0], "c");
     assert!(record.lines[1].contains("\"count\":2}"), "{}", record.lines[1]);
+}
+
+/// A file on a disk that has `room` for more bytes.
+struct FullDisk<'a> {
+    written: &'a mut Vec<u8>,
+    room: &'a Cell<usize>,
+}
+
+impl io::Write for FullDisk<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = bytes.len().min(self.room.get());
+        self.written.extend(&bytes[..count]);
+        self.room.update(|room| room - count);
+        if count == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(count) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn each_line_of_a_batch_is_written_once_wherever_the_disk_fills() {
+    let texts = ["one;\n", "two;\n", "three;\n"];
+    let entries = texts.map(|text| entry(text.to_owned()));
+    for bytes in 0..=texts.concat().len() {
+        let (mut written, room) = (Vec::new(), Cell::new(bytes));
+        let mut lines = Lines::new(FullDisk { written: &mut written, room: &room });
+        let count = lines.write_some(&entries).unwrap_or(0);
+        room.set(usize::MAX);
+        assert_eq!(lines.write_some(&entries[count..]).unwrap(), entries.len() - count);
+        let (whole, text) = (texts[..count].concat().len(), texts.concat());
+        let torn = if bytes > whole { format!("{}\n", &text[whole..bytes]) } else { String::new() };
+        assert!(count == texts.len() || bytes < whole + texts[count].len());
+        assert_eq!(written, [&text[..whole], &torn, &text[whole..]].concat().as_bytes());
+    }
+}
+
+#[test]
+fn a_batch_of_lines_does_not_overfill_a_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut file = RotatedFile::new(&directory.path().join("a.log"), rules(r#"{"maxsize":1}"#));
+    let entries = vec![entry("x".repeat(400 << 10) + "\n"); 3];
+    assert_eq!(file.write_some(&entries).unwrap(), 2);
+    assert_eq!(file.write_some(&entries[2..]).unwrap(), 1);
+    assert_eq!(names(directory.path()).len(), 2);
 }
 
 #[test]

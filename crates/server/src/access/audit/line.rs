@@ -24,30 +24,37 @@ const READS_LISTED_MAX: usize = 128;
 /// The largest request that is logged in full. For a larger request, only the length is logged.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 
+/// Most lines fit into this many bytes.
+const LINE_BYTES_USUAL: usize = 384;
+
 /// A JSON object that is being written.
 struct Object(Vec<u8>);
 
 impl Object {
     fn new() -> Self {
-        Self(vec![b'{'])
+        let mut json = Vec::with_capacity(LINE_BYTES_USUAL);
+        json.push(b'{');
+        Self(json)
     }
 
+    /// Begins a field. Its name must need no escapes.
     fn name(&mut self, name: &str) {
         if self.0.last() != Some(&b'{') {
             self.0.push(b',');
         }
-        self.value(name);
-        self.0.push(b':');
-    }
-
-    fn value(&mut self, value: &(impl Serialize + ?Sized)) {
-        // Serializing a string or a number into memory cannot fail.
-        drop(serde_json::to_writer(&mut self.0, value));
+        self.0.push(b'"');
+        self.0.extend_from_slice(name.as_bytes());
+        self.0.extend_from_slice(b"\":");
     }
 
     fn put(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
         self.name(name);
-        self.value(value);
+        // Serializing a string or a number into memory cannot fail.
+        drop(serde_json::to_writer(&mut self.0, value));
+    }
+
+    fn put_time(&mut self, at: SystemTime) {
+        self.put("ts", &format_args!("{:.6}", Timestamp::try_from(at).unwrap_or_default()));
     }
 
     fn put_some(&mut self, name: &str, text: &str) {
@@ -142,9 +149,9 @@ fn escape_separators(json: &[u8]) -> String {
 /// an operation before it runs.
 pub(super) fn of(record: &Record, outcome: Option<&Outcome<'_>>, detail: Detail) -> Bytes {
     let mut line = Object::new();
-    line.put("ts", &time(record.at));
+    line.put_time(record.at);
     line.put("level", detail.text());
-    line.put("method", &record.name.text());
+    line.put("method", &format_args!("{}", record.name));
     if record.id != 0 {
         line.put("id", &record.id);
     }
@@ -154,7 +161,7 @@ pub(super) fn of(record: &Record, outcome: Option<&Outcome<'_>>, detail: Detail)
         line.put("certificate", &**certificate);
     }
     if let Some(address) = &record.address {
-        line.put("remoteAddress", &address.to_string());
+        line.put("remoteAddress", &format_args!("{address}"));
     }
     line.put_some("aboutUser", &record.about_user);
     line.put_some("aboutRole", &record.about_role);
@@ -203,13 +210,9 @@ fn put_request(line: &mut Object, record: &Record) {
 /// Formats the line that reports how many audit lines were lost.
 pub(super) fn missing(now: SystemTime, count: u64) -> Bytes {
     let mut line = Object::new();
-    line.put("ts", &time(now));
+    line.put_time(now);
     line.put("lost", &count);
     line.end()
-}
-
-fn time(at: SystemTime) -> String {
-    format!("{:.6}", Timestamp::try_from(at).unwrap_or_default())
 }
 
 #[cfg(test)]

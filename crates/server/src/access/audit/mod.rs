@@ -149,7 +149,7 @@ impl Drop for Auditor {
 }
 
 fn entry(bytes: Bytes) -> Entry {
-    Entry { level: Level::Info, package: Arc::from("audit"), bytes }
+    Entry { level: Level::Info, package: Arc::default(), bytes }
 }
 
 /// A sink that reports write errors of the audit log in the process's main log.
@@ -170,6 +170,10 @@ impl ReportingSink {
 impl Sink for ReportingSink {
     fn write(&mut self, entry: &Entry) -> io::Result<()> {
         self.sink.write(entry).inspect_err(|error| self.report(error))
+    }
+
+    fn write_some(&mut self, entries: &[Entry]) -> io::Result<usize> {
+        self.sink.write_some(entries).inspect_err(|error| self.report(error))
     }
 
     fn sync(&mut self) -> io::Result<()> {

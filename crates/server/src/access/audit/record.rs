@@ -1,5 +1,6 @@
 //! The facts about an operation that the audit log collects while the operation runs.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
@@ -53,10 +54,12 @@ impl Name {
     pub(crate) fn is_v3(self) -> bool {
         matches!(self.source, Source::V3 | Source::Local)
     }
+}
 
-    pub(super) fn text(self) -> String {
+impl fmt::Display for Name {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         let info = self.method.info();
-        format!("{}/{}", self.source.service().unwrap_or(info.service), info.name)
+        write!(to, "{}/{}", self.source.service().unwrap_or(info.service), info.name)
     }
 }
 
