@@ -6,10 +6,11 @@
 //! the position on such a page is estimated first (interpolation search).
 //!
 //! A caller may announce the keys it will look up next. When a leaf has to be read from the file,
-//! the adjacent leaves that hold those keys are fetched by the same read.
+//! the adjacent leaves that hold those keys are fetched by the same read. While the keys are
+//! scattered, their rows are loaded into the CPU cache in groups, so that the stalls overlap.
 //!
-//! *Invariant.* A lookup holds at most [`FINGERS`] leaves, the branches above one of them, and the
-//! pages of one read.
+//! *Invariant.* A lookup holds at most [`FINGERS`] leaves, the branches above one of them, the
+//! pages of one read, and [`WARMED_ROWS`] small leaves from the cache.
 
 use std::ops::Range;
 
@@ -30,6 +31,12 @@ const AHEAD_MAX: usize = 16;
 /// Read-ahead planning stops after this many consecutive upcoming keys on unrelated leaves.
 const UNRELATED_KEYS_MAX: usize = 4;
 
+/// The number of scattered rows that are loaded into the CPU cache together, and the number of
+/// cache lines of each.
+const WARMED_ROWS: usize = 16;
+const WARMED_LINES: usize = 6;
+const LINE_BYTES: usize = 64;
+
 /// Looks up rows in one bucket. A lookup is almost free while the keys stay on a few leaves, and
 /// cheap while each key is near the previous key.
 #[derive(Debug)]
@@ -41,6 +48,10 @@ pub struct Lookup {
     /// The recently used leaves, most recent first.
     leaves: [Option<Finger>; FINGERS],
     ahead: Ahead,
+    /// How many lookups in a row have needed another leaf than the recent ones.
+    searches: usize,
+    /// The leaves of upcoming keys, last first.
+    warmed: Vec<Finger>,
 }
 
 /// The read-ahead buffer: raw adjacent pages, each of which is validated when it is first used.
@@ -97,6 +108,13 @@ fn guess(branch: Elements<'_>, at: usize, count: usize, key: &[u8]) -> Option<us
         return None;
     }
     let (low, high) = (head(branch.key(at))?, head(branch.key(at + 1))?);
+    // The rows of one transaction differ only in a number that counts them.
+    let count_of = |key: &[u8]| head(key.get(9..)?).map(|number| number as usize);
+    if head(key)? == low {
+        return count_of(key)?.checked_sub(count_of(branch.key(at))?);
+    } else if head(key)? == high {
+        return count.checked_sub(count_of(branch.key(at + 1))?.checked_sub(count_of(key)?)?);
+    }
     let scaled = head(key)?.checked_sub(low)?.checked_mul(count as u64)?;
     scaled.checked_div(high - low).map(|guess| guess as usize)
 }
@@ -151,7 +169,8 @@ impl Finger {
 impl Lookup {
     pub(super) fn new(view: View, bucket: &[u8]) -> Self {
         let bucket = Bytes::copy_from_slice(bucket);
-        Self { view, bucket, path: Vec::new(), leaves: Default::default(), ahead: Ahead::default() }
+        let (path, leaves, ahead, warmed) = Default::default();
+        Self { view, bucket, path, leaves, ahead, searches: 0, warmed }
     }
 
     /// Returns the value of `key`.
@@ -166,18 +185,54 @@ impl Lookup {
         coming: impl Iterator<Item: AsRef<[u8]>> + Clone,
     ) -> Result<Option<Bytes>, Error> {
         let held = self.leaves.iter().map_while(Option::as_ref).position(|leaf| leaf.covers(key));
+        self.searches = if held.is_none() { self.searches + 1 } else { 0 };
         if held.is_none() {
-            let Some(leaf) =
-                self.find_leaf(key, &|branch, at| run_end(branch, at, coming.clone()))?
-            else {
-                return Ok(None);
+            let warmed = std::iter::from_fn(|| self.warmed.pop()).find(|leaf| leaf.covers(key));
+            let leaf = match warmed {
+                None => self.find_leaf(key, &|branch, at| run_end(branch, at, coming.clone()))?,
+                found => found,
             };
+            let Some(leaf) = leaf else { return Ok(None) };
             self.leaves[FINGERS - 1] = Some(leaf);
+            if self.searches % WARMED_ROWS == FINGERS {
+                self.warm(coming.take(WARMED_ROWS));
+            }
         }
         for at in (0..held.unwrap_or(FINGERS - 1)).rev() {
             self.leaves.swap(at, at + 1);
         }
         Ok(self.leaves[0].as_mut().and_then(|leaf| leaf.value(key)))
+    }
+
+    /// Finds the cached leaves of `keys`, and loads what their lookups will touch.
+    fn warm(&mut self, keys: impl Iterator<Item: AsRef<[u8]>>) {
+        self.warmed = keys.filter_map(|key| self.cached_leaf(key.as_ref())).collect();
+        self.warmed.reverse();
+        // The loads of one leaf do not depend on those of another, and no lock lies between them.
+        let touch = |Finger { page, next }: &Finger| {
+            let (elements, last) = (page.elements(), page.len() - 1);
+            let row = elements.key_at(last.min(next.unwrap_or(0)));
+            let lines = page.bytes()[row..].iter().step_by(LINE_BYTES).take(WARMED_LINES);
+            lines.fold(elements.key(0)[0] ^ elements.key(last)[0], |all, byte| all ^ byte)
+        };
+        std::hint::black_box(self.warmed.iter().fold(0, |all, leaf| all ^ touch(leaf)));
+    }
+
+    /// The leaf that would hold `key`, if it is a single page, is not empty and needs no read.
+    fn cached_leaf(&self, key: &[u8]) -> Option<Finger> {
+        let (pager, mut below) = (self.view.pager(), None);
+        for _ in 0..DEPTH_MAX {
+            let branch = below.as_ref().or(self.path.first())?;
+            let at = child_at(branch.search(key));
+            let page = pager.cache.get(branch.page.child(at))?;
+            let next = guess(branch.page.elements(), at, page.len(), key);
+            if page.is_leaf() {
+                let is_small = page.len() > 0 && page.bytes().len() == pager.page_size;
+                return is_small.then_some(Finger { page, next });
+            }
+            below = Some(Finger { page, next });
+        }
+        None
     }
 
     /// Finds the leaf that would hold `key`. Returns `None` if the bucket does not exist.
@@ -242,7 +297,6 @@ impl Lookup {
 /// Loads the first 4 KiB of a page into the CPU cache. These loads are independent, so their cache
 /// misses overlap, unlike the misses of a binary search.
 fn prefetch(page: &Page) {
-    const LINE_BYTES: usize = 64;
     let lines = page.bytes().as_chunks::<LINE_BYTES>().0.iter().take(4096 / LINE_BYTES);
     std::hint::black_box(lines.fold(0, |all, line| all ^ line[0]));
 }

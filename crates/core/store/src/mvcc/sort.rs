@@ -213,16 +213,20 @@ impl View {
                 }
                 true
             })?;
+            if by_value {
+                reader.expect(piece.iter().map(|candidate| candidate.found.modified));
+            }
             for mut candidate in piece.drain(..) {
                 if by_value {
                     self.report_progress();
                     // Copy the row, so that it does not keep its entire page alive.
                     let row = stored(&mut reader, candidate.found.modified)?;
                     candidate.data = Bytes::copy_from_slice(&row);
+                    value_of(&candidate)?;
                 }
                 candidates.push(candidate);
                 if let Some(best) = plan.limit.filter(|_| candidates.len() >= held) {
-                    keep_best(&mut candidates, best, target, descend)?;
+                    keep_best(&mut candidates, best, target, descend);
                     // Repack, or the few surviving rows in each block would keep all blocks alive.
                     packer = Packer::default();
                 }
@@ -257,7 +261,7 @@ impl View {
         };
         let count = self.count_from(start, plan.end, plan.at)?;
         let mut reader = self.tables.reader();
-        sort(&mut candidates, target, descend)?;
+        sort(&mut candidates, target, descend);
         let cut = plan.limit.unwrap_or(usize::MAX);
         let mut made = Vec::new();
         for candidate in candidates.into_iter().take(cut) {
@@ -295,23 +299,17 @@ fn is_by_key(target: i32) -> bool {
 }
 
 /// Drops candidates that a limit would cut off.
-fn keep_best(
-    candidates: &mut Vec<Candidate>,
-    best: usize,
-    target: i32,
-    descend: bool,
-) -> Result<(), ReadError> {
+fn keep_best(candidates: &mut Vec<Candidate>, best: usize, target: i32, descend: bool) {
     if is_by_key(target) && descend {
         candidates.drain(..candidates.len() - best);
-        return Ok(());
+    } else {
+        sort(candidates, target, descend);
+        candidates.truncate(best);
     }
-    sort(candidates, target, descend)?;
-    candidates.truncate(best);
-    Ok(())
 }
 
 /// Sorts candidates by the target. Ties stay in key order, even in a descending sort.
-fn sort(candidates: &mut [Candidate], target: i32, descend: bool) -> Result<(), ReadError> {
+fn sort(candidates: &mut [Candidate], target: i32, descend: bool) {
     let by = |candidates: &mut [Candidate], number: fn(&Candidate) -> i64| {
         if descend {
             candidates.sort_by_key(|candidate| std::cmp::Reverse(number(candidate)));
@@ -324,12 +322,11 @@ fn sort(candidates: &mut [Candidate], target: i32, descend: bool) -> Result<(), 
         Ok(SortTarget::Create) => by(candidates, |candidate| candidate.found.create.0),
         Ok(SortTarget::Mod) => by(candidates, |candidate| candidate.found.modified.main.0),
         Ok(SortTarget::Value) => {
-            for candidate in &*candidates {
-                value_of(candidate)?;
-            }
+            // The first bytes decide most comparisons, without a look at the row.
             let value = |candidate: &Candidate| {
-                let parts = Parts::read(&candidate.data).unwrap_or_default();
-                candidate.data.slice_ref(parts.value)
+                let value = Parts::read(&candidate.data).unwrap_or_default().value;
+                let head: [u8; 8] = std::array::from_fn(|at| value.get(at).copied().unwrap_or(0));
+                (u64::from_be_bytes(head), candidate.data.slice_ref(value))
             };
             if descend {
                 candidates.sort_by_cached_key(|candidate| std::cmp::Reverse(value(candidate)));
@@ -344,5 +341,4 @@ fn sort(candidates: &mut [Candidate], target: i32, descend: bool) -> Result<(), 
             }
         }
     }
-    Ok(())
 }

@@ -92,7 +92,9 @@ impl View {
         }
         let mut reader = self.tables.reader();
         let (mut current, mut bytes) = (None, 0);
-        for (&at, &tombstone) in search.changes.range(..RevKey::first_of(search.end)) {
+        let changes = search.changes.range(..RevKey::first_of(search.end));
+        reader.expect(changes.clone().filter(|(_, tombstone)| !**tombstone).map(|(at, _)| *at));
+        for (&at, &tombstone) in changes {
             if current.replace(at.main).is_some_and(|last| last < at.main) && bytes >= max_bytes {
                 return Ok(Some(at.main));
             }
