@@ -3,7 +3,7 @@
 //! *Invariants.* Both sets hold the same pairs, and a key is in at most one pair.
 
 use base::{LeaseId, mutant};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::packed::PackedSet;
 
@@ -56,8 +56,13 @@ impl Attached {
 
     /// The keys of a lease, ascending.
     pub(super) fn keys(&self, id: LeaseId) -> impl Iterator<Item = Bytes> {
-        let next = move |key: &Bytes| self.first_key(id, &[&key[..], &[0]].concat());
-        std::iter::successors(self.first_key(id, &[]), next)
+        let id = id.0.to_be_bytes();
+        let pairs = self.by_lease.iter_from(id.into()).take_while(move |it| it.starts_with(&id));
+        pairs.map(|pair| {
+            let mut key = Bytes::from(pair);
+            key.advance(ID_BYTES);
+            key
+        })
     }
 
     /// The leases that have keys.

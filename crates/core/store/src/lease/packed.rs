@@ -62,6 +62,15 @@ impl PackedSet {
         block.entry(0).map(|entry| [&bound[..entry.shared], entry.rest].concat())
     }
 
+    /// The strings at or after `from`, ascending.
+    pub(super) fn iter_from(&self, from: Vec<u8>) -> impl Iterator<Item = Vec<u8>> {
+        let first = self.blocks.range::<[u8], _>(up_to(&from)).next_back();
+        let first = first.map_or(Bound::Unbounded, |(bound, _)| Bound::Included(&bound[..]));
+        let blocks = self.blocks.range::<[u8], _>((first, Bound::Unbounded));
+        let strings = blocks.flat_map(|(bound, block)| block.strings(bound).map(|it| it.0));
+        strings.skip_while(move |string| *string < from)
+    }
+
     /// Adds a string that is not in the set.
     pub(super) fn insert(&mut self, string: &[u8]) {
         let Some((bound, block)) = self.blocks.range_mut::<[u8], _>(up_to(string)).next_back()
@@ -115,6 +124,15 @@ impl Block {
         let mut bytes = &self.encoded[offset..];
         let (shared, len) = (varint(&mut bytes)? as usize, varint(&mut bytes)? as usize);
         Some(Entry { shared, rest: &bytes[..len], end: self.encoded.len() - bytes.len() + len })
+    }
+
+    /// Each string, with the offsets of its entry.
+    fn strings(&self, bound: &[u8]) -> impl Iterator<Item = (Vec<u8>, Range<usize>)> {
+        let after = |before: &[u8], start| {
+            let entry = self.entry(start)?;
+            Some(([&before[..entry.shared], entry.rest].concat(), start..entry.end))
+        };
+        std::iter::successors(after(bound, 0), move |(before, at)| after(before, at.end))
     }
 
     /// Finds the first entry at or after `string`. Returns its offset, the length of the prefix
@@ -172,13 +190,8 @@ impl Block {
         if self.len < 2 || self.len <= SPLIT_ENTRIES && self.encoded.len() <= SPLIT_BYTES {
             return None;
         }
-        let (lower, mut middle, mut start, mut end) = (self.len / 2, bound.to_vec(), 0, 0);
-        for _ in 0..=lower {
-            let entry = self.entry(end)?;
-            middle.truncate(entry.shared);
-            middle.extend_from_slice(entry.rest);
-            (start, end) = (end, entry.end);
-        }
+        let lower = self.len / 2;
+        let (middle, Range { start, end }) = self.strings(bound).nth(lower)?;
         let mut encoded = Vec::new();
         encode(&mut encoded, middle.len(), &[]);
         encoded.extend_from_slice(&self.encoded[end..]);
@@ -218,7 +231,9 @@ mod tests {
                 set.insert(&changed);
             }
             for from in [changed, asked] {
-                assert_eq!(set.first_from(&from).as_ref(), model.range(from..).next());
+                let later = || model.range(from.clone()..).cloned();
+                assert_eq!(set.first_from(&from), later().next());
+                assert!(step % 100 > 0 || set.iter_from(from.clone()).eq(later()));
             }
         }
         assert!(set.blocks.len() > 10);
