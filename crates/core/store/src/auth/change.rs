@@ -95,16 +95,16 @@ impl Change<'_> {
         self.auth.insert_user(row.name.clone(), row, since);
     }
 
-    /// Stores a role and clears its users' cached permissions, which are rebuilt on demand.
-    fn put_role(&mut self, row: authpb::Role) {
-        self.table.put(schema::AUTH_ROLES, row.name.clone(), Bytes::from(row.encode_to_vec()));
-        for name in self.auth.holders.get(&super::text(&row.name)).into_iter().flatten() {
+    /// Stores a changed role and clears its users' cached permissions, which are rebuilt on demand.
+    fn put_role(&mut self, role: &str) {
+        let row = &self.auth.roles[role.as_bytes()];
+        let encoded = Bytes::from(row.encode_to_vec());
+        self.auth.role_hashes.insert(row.name.clone(), role_hash(&encoded));
+        self.table.put(schema::AUTH_ROLES, row.name.clone(), encoded);
+        for name in self.auth.holders.get(role).into_iter().flatten() {
             let user = self.auth.users.get_mut(name).expect("the holders of a role exist");
             (user.grants, user.changed_at) = (OnceLock::new(), self.auth.changes);
         }
-        self.auth.role_hashes += role_hash(&row);
-        let old = self.auth.roles.insert(row.name.clone(), row);
-        self.auth.role_hashes -= old.as_ref().map(role_hash).unwrap_or_default();
     }
 
     fn enable(&mut self) -> Changed {
@@ -216,8 +216,9 @@ impl Change<'_> {
         if self.auth.roles.contains_key(name.as_bytes()) {
             return Err(ApplyError::RoleExists);
         }
-        let name = Bytes::copy_from_slice(name.as_bytes());
-        self.put_role(authpb::Role { name, key_permission: Vec::new() });
+        let key = Bytes::copy_from_slice(name.as_bytes());
+        self.auth.roles.insert(key.clone(), authpb::Role { name: key, key_permission: Vec::new() });
+        self.put_role(name);
         Ok(true)
     }
 
@@ -226,8 +227,8 @@ impl Change<'_> {
             return Err(ApplyError::InvalidAuthManagement);
         }
         let removed = self.auth.roles.remove_entry(name.as_bytes());
-        let (key, row) = removed.ok_or(ApplyError::RoleNotFound)?;
-        self.auth.role_hashes -= role_hash(&row);
+        let (key, _) = removed.ok_or(ApplyError::RoleNotFound)?;
+        self.auth.role_hashes.remove(&key);
         self.table.delete(schema::AUTH_ROLES, key);
         for holder in self.auth.holders.remove(name).unwrap_or_default() {
             let mut user = self.auth.users[&holder].row.clone();
@@ -237,8 +238,8 @@ impl Change<'_> {
         Ok(true)
     }
 
-    fn role(&self, name: &str) -> Result<authpb::Role, ApplyError> {
-        self.auth.roles.get(name.as_bytes()).cloned().ok_or(ApplyError::RoleNotFound)
+    fn role(&mut self, name: &str) -> Result<&mut authpb::Role, ApplyError> {
+        self.auth.roles.get_mut(name.as_bytes()).ok_or(ApplyError::RoleNotFound)
     }
 
     fn grant(&mut self, request: &AuthRoleGrantPermissionRequest) -> Changed {
@@ -247,8 +248,7 @@ impl Change<'_> {
         if key.is_empty() || is_inverted(key, range_end) {
             return Err(ApplyError::InvalidAuthManagement);
         }
-        let mut role = self.role(&request.name)?;
-        let permissions = &mut role.key_permission;
+        let permissions = &mut self.role(&request.name)?.key_permission;
         let position = permissions.partition_point(|has| has.key < *key);
         match permissions.get_mut(position) {
             Some(has) if has.key == *key && has.range_end == *range_end => {
@@ -261,19 +261,19 @@ impl Change<'_> {
                 permissions.insert(position, permission.clone());
             }
         }
-        self.put_role(role);
+        self.put_role(&request.name);
         Ok(true)
     }
 
     fn revoke(&mut self, request: &AuthRoleRevokePermissionRequest) -> Changed {
-        let mut role = self.role(&request.role)?;
+        let role = self.role(&request.role)?;
         let before = role.key_permission.len();
         role.key_permission
             .retain(|has| has.key != request.key || has.range_end != request.range_end);
         if role.key_permission.len() == before {
             return Err(ApplyError::PermissionNotGranted);
         }
-        self.put_role(role);
+        self.put_role(&request.role);
         Ok(true)
     }
 }

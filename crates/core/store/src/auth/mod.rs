@@ -35,6 +35,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use base::mutant::{Mutant, is_on};
 use base::{LeaseId, mutant};
 use bytes::Bytes;
+use prost::Message;
 use proto::authpb::{self, Permission};
 
 use crate::backend::Tables;
@@ -108,8 +109,8 @@ pub struct Auth {
     /// The users by name, in the same order as in the database.
     users: BTreeMap<Bytes, User>,
     roles: BTreeMap<Bytes, authpb::Role>,
-    /// The sum of the hashes of all roles, for [`RoleOrder`].
-    role_hashes: Wrapping<u32>,
+    /// The hash of each role, for [`RoleOrder`].
+    role_hashes: BTreeMap<Bytes, Wrapping<u32>>,
     /// The names of the users that have each role.
     holders: BTreeMap<String, BTreeSet<Bytes>>,
     /// The number of the last change, or of the change in progress. It is local to this member.
@@ -148,13 +149,14 @@ impl Auth {
         // As in etcd, the first `AuthEnable` creates the row, and nothing deletes it.
         let was_ever_enabled = enabled.is_some();
         mutant!(RestartForgetsDisable, let was_ever_enabled = false);
+        let hash = |row: &authpb::Role| order::role_hash(&row.encode_to_vec());
         let mut auth = Self {
             is_enabled,
             was_ever_enabled,
             revision,
             loaded_at: revision,
             users: BTreeMap::new(),
-            role_hashes: roles.values().map(order::role_hash).sum(),
+            role_hashes: roles.iter().map(|(name, row)| (name.clone(), hash(row))).collect(),
             roles,
             holders: BTreeMap::new(),
             changes: 0,

@@ -17,9 +17,8 @@ use std::num::Wrapping;
 use std::sync::atomic::Ordering;
 
 use crc32c::crc32c;
-use prost::Message;
+use proto::authpb::Permission;
 use proto::authpb::permission::Type;
-use proto::authpb::{Permission, Role};
 use proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
 use serde::{Deserialize, Serialize};
 
@@ -36,9 +35,9 @@ pub struct RoleOrder {
     hash: u32,
 }
 
-/// The share of one role in [`RoleOrder`].
-pub(super) fn role_hash(role: &Role) -> Wrapping<u32> {
-    Wrapping(crc32c(&role.encode_to_vec()))
+/// The share of one encoded role in [`RoleOrder`].
+pub(super) fn role_hash(role: &[u8]) -> Wrapping<u32> {
+    Wrapping(crc32c(role))
 }
 
 /// Whether etcd's sort may have given these permissions another order on another member.
@@ -49,7 +48,8 @@ pub(super) fn sorts_unstably(permissions: &[Permission]) -> bool {
 impl AuthState {
     /// This member's order, for its peers.
     pub fn role_order(&self) -> RoleOrder {
-        self.read(|auth| RoleOrder { auth_revision: auth.revision, hash: auth.role_hashes.0 })
+        let hash = |auth: &Auth| auth.role_hashes.values().sum::<Wrapping<u32>>().0;
+        self.read(|auth| RoleOrder { auth_revision: auth.revision, hash: hash(auth) })
     }
 
     /// Puts the order of every role in doubt, until all other members have told an equal one. A
