@@ -88,6 +88,11 @@ impl Shared {
         self.membership.read().members().cloned().collect()
     }
 
+    /// The number of members.
+    pub fn member_count(&self) -> usize {
+        self.membership.read().members().count()
+    }
+
     /// The member with the given ID.
     pub fn member(&self, id: MemberId) -> Option<Member> {
         self.membership.read().member(id).cloned()

@@ -53,6 +53,7 @@ async fn count(core: Arc<Core>, prefix: &str, usage: &Weak<Usage>) -> Result<(),
         WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
     let (mut feed, store) = (Feed::new(&core, create), Arc::downgrade(&core.store));
     drop(core);
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
     while let (Some(usage), Some(store)) = (usage.upgrade(), store.upgrade()) {
         let (update, revision) = (usage.begin_update(), store.revision());
         while let Some(event) = feed.next_until(revision).await? {
@@ -68,7 +69,7 @@ async fn count(core: Arc<Core>, prefix: &str, usage: &Weak<Usage>) -> Result<(),
         tokio::select! {
             received = feed.receive() => received?,
             () = requested.notified() => {}
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            _ = checks.tick() => {}
         }
     }
     Ok(())

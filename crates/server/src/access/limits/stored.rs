@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use prost::Message;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
-use store::{Shared, View};
+use store::View;
 
 use super::counter::{self, size};
 use super::rules::Amount;
@@ -85,9 +85,15 @@ impl Stored {
     ) -> Result<Reservation, Refusal> {
         let mut reservation = Reservation::default();
         for (usage, written) in self.affected(request) {
-            let space = || space(&core.store, &written);
+            let space = || space(&written, Some(&core.store.view()));
             let is_lock = request.rate_class(&core.store) == RateClass::Lock;
-            let claim = Claim { space: &space, members: core.store.members().len(), is_lock };
+            let claim = Claim { space: &space, members: core.store.member_count(), is_lock };
+            // Where even new keys would fit, the present rows need not be read.
+            let most = self::space(&written, None);
+            if usage.reserve_at_once(most, &claim) {
+                reservation.0.push((usage, most));
+                continue;
+            }
             let reserved = tokio::time::timeout(core.options.request_timeout, usage.reserve(claim));
             match reserved.await.unwrap_or(Err(Refusal::Busy)) {
                 Ok(space) => reservation.0.push((usage, space)),
@@ -103,28 +109,28 @@ impl Stored {
     /// The limited prefixes that a request writes under, each with the written keys and value
     /// lengths.
     fn affected(&self, request: &dyn Request) -> Vec<(Arc<Usage>, BTreeMap<Bytes, usize>)> {
-        let under = |usage: &Arc<Usage>| {
-            let mut written: BTreeMap<Bytes, usize> = BTreeMap::new();
-            request.stores(&mut |key, value| {
-                if key.starts_with(usage.prefix.as_bytes()) {
-                    // If several branches of a transaction write the same key, count the longest
-                    // value.
-                    let longest = written.entry(Bytes::copy_from_slice(key)).or_default();
-                    *longest = value.len().max(*longest);
-                }
-            });
-            (!written.is_empty()).then(|| (Arc::clone(usage), written))
-        };
-        self.0.read().iter().filter_map(under).collect()
+        let (all, mut found) = (self.0.read(), BTreeMap::<usize, BTreeMap<_, usize>>::new());
+        request.stores(&mut |key, value| {
+            // A prefix of the key is not greater than the key.
+            let candidates = all.partition_point(|usage| usage.prefix.as_bytes() <= key);
+            for at in (0..candidates).filter(|at| key.starts_with(all[*at].prefix.as_bytes())) {
+                // If several branches of a transaction write the same key, count the longest value.
+                let written = found.entry(at).or_default();
+                let longest = written.entry(Bytes::copy_from_slice(key)).or_default();
+                *longest = value.len().max(*longest);
+            }
+        });
+        found.into_iter().map(|(at, written)| (Arc::clone(&all[at]), written)).collect()
     }
 }
 
 /// The most space that these writes can add. A write that shrinks a value frees no space for the
 /// other writes, because it may be in a transaction branch that does not run.
-fn space(store: &Shared, written: &BTreeMap<Bytes, usize>) -> Space {
-    let (view, mut space) = (store.view(), Space::default());
+/// Without a view, all keys count as new.
+fn space(written: &BTreeMap<Bytes, usize>, view: Option<&View>) -> Space {
+    let mut space = Space::default();
     for (key, value_bytes) in written {
-        let before = row(&view, key).as_ref().map(size);
+        let before = view.and_then(|view| row(view, key)).as_ref().map(size);
         let after = i64::try_from(key.len() + value_bytes).unwrap_or(i64::MAX);
         let replaced =
             Amount { keys: before.is_some().into(), bytes: after.min(before.unwrap_or(0)) };

@@ -122,15 +122,20 @@ impl Usage {
         self.state.lock().stored.unwrap_or_default()
     }
 
+    /// Reserves `space` if that needs no wait.
+    pub(super) fn reserve_at_once(&self, space: Space, claim: &Claim<'_>) -> bool {
+        // Do not overtake a waiting write, or a large write could starve.
+        self.turn.try_lock().is_ok() && self.try_reserve(space, claim) == Ok(true)
+    }
+
     /// Reserves and returns the space for a write. Waits while the decision depends on writes in
     /// progress.
     pub(super) async fn reserve(&self, claim: Claim<'_>) -> Result<Space, Refusal> {
         let space = (claim.space)();
-        // Do not overtake a waiting write, or a large write could starve.
-        let is_first = self.turn.try_lock().is_ok();
-        if is_first && self.try_reserve(space, &claim) == Ok(true) {
+        if self.reserve_at_once(space, &claim) {
             return Ok(space);
         }
+        let mut updated = self.updated.subscribe();
         let request = {
             let mut state = self.state.lock();
             state.requests += 1;
@@ -138,7 +143,6 @@ impl Usage {
         };
         self.wake_counter.notify_one();
         let _turn = self.turn.lock().await;
-        let mut updated = self.updated.subscribe();
         // The sender is part of `self`, so these waits cannot fail.
         drop(updated.wait_for(|covered| *covered >= request).await);
         loop {
@@ -184,7 +188,10 @@ impl Usage {
     pub(super) fn release(&self, space: Space) {
         let mut state = self.state.lock();
         state.released = state.released.combine(space, Amount::add);
-        self.wake_counter.notify_one();
+        // A write that begins to wait later requests an update itself.
+        if self.updated.receiver_count() > 0 {
+            self.wake_counter.notify_one();
+        }
     }
 
     /// Begins an update. The counter calls this before it reads the store.
