@@ -37,6 +37,9 @@ const SLICES_PER_JOB_MAX: usize = 16;
 /// The most responses that a stream sends, or watchers that it ends, in one turn on its executor.
 const TURN_MAX: usize = 512;
 
+/// The most requests that a stream handles in one turn. Their responses are sent together.
+const REQUESTS_PER_TURN_MAX: usize = 32;
+
 /// One watch stream.
 struct Watch<'a> {
     api: Arc<Api>,
@@ -128,32 +131,65 @@ impl Watch<'_> {
         self.send_some(first, access).await?;
         if access(&self.api, self.requests.owner.checked_at()) == Access::Unknown {
             Box::pin(recheck::recheck(self)).await?;
-        } else if let Some((_, request)) = self.requests.postponed.take_if(|it| it.0 <= published) {
-            self.requests.handle(&mut self.stream.call, &mut self.session, request);
-            self.send_some(None, access).await?;
+        } else if self.requests.postponed.is_some() {
+            self.handle_requests(published).await?;
         }
         yield_now().await;
         self.requests.failure.take().map_or(Ok(()), Err)
     }
 
+    /// Handles the postponed request and those that have arrived behind it, as long as the events
+    /// up to `published` are all that must precede their responses.
+    async fn handle_requests(&mut self, published: Revision) -> Result<(), Status> {
+        for _ in 0..REQUESTS_PER_TURN_MAX {
+            let Self { stream, requests, session, .. } = self;
+            let Some((_, request)) = requests.postponed.take_if(|it| it.0 <= published) else {
+                break;
+            };
+            requests.handle(&mut stream.call, session, request);
+            let is_done = self.encode_some(None, access).await?;
+            let is_checked = access(&self.api, self.requests.owner.checked_at()) == Access::Granted;
+            if !is_done || !is_checked || !self.requests.is_open {
+                break;
+            }
+            let next = poll_fn(|context| Poll::Ready(pin!(self.requests.next()).poll(context)));
+            if let Poll::Ready(request) = next.await {
+                self.requests.postponed = Some((self.api.store.revision(), request));
+            }
+        }
+        self.flush().await
+    }
+
     /// Sends `next`, and then the responses that are ready, for one turn.
     async fn send_some(
         &mut self,
-        mut next: Option<Response>,
+        next: Option<Response>,
         access: fn(&Api, u64) -> Access,
     ) -> Result<(), Status> {
-        let header = header(&self.api);
+        self.encode_some(next, access).await?;
+        self.flush().await
+    }
+
+    /// Like [`Self::send_some`], without a flush. Returns whether nothing is left to do.
+    async fn encode_some(
+        &mut self,
+        mut next: Option<Response>,
+        access: fn(&Api, u64) -> Access,
+    ) -> Result<bool, Status> {
+        let (header, mut is_done) = (header(&self.api), false);
         for _ in 0..TURN_MAX {
             let permitted = |_: &_| access(&self.api, self.requests.owner.checked_at());
             let pull = |context: &mut Context<'_>| match next.take() {
                 None => Poll::Ready(self.session.next_response(context.waker(), permitted)),
                 first => Poll::Ready(Poll::Ready(first)),
             };
-            let Poll::Ready(Some(response)) = poll_fn(pull).await else { break };
+            let polled = poll_fn(pull).await;
+            is_done = polled.is_pending() && !self.session.is_behind();
+            let Poll::Ready(Some(response)) = polled else { break };
             self.send(response, header).await?;
         }
         self.requests.gauge.set(self.session.watchers());
-        self.flush().await
+        Ok(is_done)
     }
 
     /// Sends responses until all wanted progress is reported, and handles no request meanwhile.
