@@ -20,7 +20,7 @@ pub(super) fn render(output: &Output, hex: bool, spill: Spill<'_>) -> Vec<u8> {
         Output::Get(response) => range(response, spill),
         Output::Put(response) => message(&schema::ETCDSERVERPB_PUTRESPONSE, response),
         Output::Txn(response) => message(&schema::ETCDSERVERPB_TXNRESPONSE, response),
-        Output::Watch(response) => watch(response),
+        Output::Watch(response) => watch(response, spill),
         Output::Grant(response) => header_fields(response.header.as_ref())
             .plain("ID", response.id)
             .plain("TTL", response.ttl)
@@ -207,29 +207,34 @@ fn range(response: &pb::RangeResponse, spill: Spill<'_>) -> String {
     let Object(mut out) = Object::new().fields(descriptor, &head.encode_to_vec());
     if !kvs.is_empty() {
         write_name(&mut out, "kvs");
-        for (at, pair) in kvs.iter().enumerate() {
-            out.push(if at == 0 { '[' } else { ',' });
-            write_value(
-                &mut out,
-                Kind::Message(&schema::MVCCPB_KEYVALUE),
-                0,
-                &pair.encode_to_vec(),
-            );
-            if out.len() >= PIECE_BYTES {
-                spill(out.drain(..).as_str().as_bytes());
-            }
-        }
-        out.push(']');
+        write_list(&mut out, &schema::MVCCPB_KEYVALUE, kvs, spill);
     }
     let tail = pb::RangeResponse { more, count, ..pb::RangeResponse::default() };
     Object(out).fields(descriptor, &tail.encode_to_vec()).end()
 }
 
-fn watch(response: &pb::WatchResponse) -> String {
-    let events = response.events.iter().map(|event| message(&schema::MVCCPB_EVENT, event));
-    Object::new()
-        .raw("Header", &header_fields(response.header.as_ref()).end())
-        .raw("Events", &array_or_null(events))
+/// Writes an array of messages, or `null` if it is empty.
+fn write_list(
+    out: &mut String,
+    descriptor: &'static schema::Message,
+    list: &[impl Message],
+    spill: Spill<'_>,
+) {
+    for (at, item) in list.iter().enumerate() {
+        if out.len() >= PIECE_BYTES {
+            spill(out.drain(..).as_str().as_bytes());
+        }
+        out.push(if at == 0 { '[' } else { ',' });
+        write_value(out, Kind::Message(descriptor), 0, &item.encode_to_vec());
+    }
+    out.push_str(if list.is_empty() { "null" } else { "]" });
+}
+
+fn watch(response: &pb::WatchResponse, spill: Spill<'_>) -> String {
+    let header = header_fields(response.header.as_ref()).end();
+    let Object(mut out) = Object::new().raw("Header", &header).raw("Events", "");
+    write_list(&mut out, &schema::MVCCPB_EVENT, &response.events, spill);
+    Object(out)
         .plain("CompactRevision", response.compact_revision)
         .plain("Canceled", response.canceled)
         .plain("Created", response.created)
