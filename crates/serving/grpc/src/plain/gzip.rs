@@ -13,6 +13,9 @@ use crate::Body;
 /// The value of `Content-Encoding`.
 pub const ENCODING: HeaderValue = HeaderValue::from_static("gzip");
 
+/// Higher levels take several times as long, and save only a few percent of a page of metrics.
+const LEVEL: u32 = 2;
+
 /// Whether a request with these headers accepts gzip.
 pub fn is_accepted(headers: &HeaderMap) -> bool {
     header_items(headers, header::ACCEPT_ENCODING).any(|item| {
@@ -24,7 +27,7 @@ pub fn is_accepted(headers: &HeaderMap) -> bool {
 
 /// Compresses `content`.
 pub fn compress(content: &[u8]) -> Bytes {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::new(LEVEL));
     let compressed = encoder.write_all(content).and_then(|()| encoder.finish());
     compressed.expect("a vector takes all bytes").into()
 }

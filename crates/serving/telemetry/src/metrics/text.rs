@@ -1,7 +1,8 @@
 //! Writes the Prometheus text format, with metric families sorted by name.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 use super::number::HistogramSnapshot;
 use super::{Counter, Gauge, Histogram, Outcomes};
@@ -27,15 +28,12 @@ fn number(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf".to_owned() } else { "-Inf".to_owned() };
     }
+    if value == 0.0 || value.is_nan() || (1e-4..1e6).contains(&value.abs()) {
+        return value.to_string();
+    }
     let scientific = format!("{value:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    match exponent.parse::<i32>().unwrap_or(0) {
-        -4..6 => format!("{value}"),
-        exponent => {
-            let sign = if exponent < 0 { '-' } else { '+' };
-            format!("{digits}e{sign}{:02}", exponent.unsigned_abs())
-        }
-    }
+    format!("{digits}e{:+03}", exponent.parse::<i32>().unwrap_or(0))
 }
 
 impl Page {
@@ -63,7 +61,7 @@ impl Page {
     /// Adds one labeled series of a counter.
     pub fn count(&mut self, name: &'static str, help: &str, labels: &[(&str, &str)], value: u64) {
         let family = self.family(name, help, Kind::Counter);
-        let _ = writeln!(family, "{name}{} {value}", format_labels(labels, None));
+        let _ = writeln!(family, "{name}{} {value}", Labels(labels, None));
     }
 
     /// Adds one labeled series of a counter or a gauge with a floating-point value.
@@ -76,7 +74,7 @@ impl Page {
         value: f64,
     ) {
         let family = self.family(name, help, kind);
-        let _ = writeln!(family, "{name}{} {}", format_labels(labels, None), number(value));
+        let _ = writeln!(family, "{name}{} {}", Labels(labels, None), number(value));
     }
 
     /// Adds a pair of histograms with the label `success`. As in etcd, a histogram without
@@ -110,10 +108,10 @@ impl Page {
         let bounds = counted.bounds.iter().copied().chain([f64::INFINITY]);
         for (bound, count) in bounds.zip(&counted.buckets) {
             total += count;
-            let labels = format_labels(labels, Some(&number(bound)));
+            let labels = Labels(labels, Some(bound));
             let _ = writeln!(family, "{name}_bucket{labels} {total}");
         }
-        let (labels, sum) = (format_labels(labels, None), number(counted.sum));
+        let (labels, sum) = (Labels(labels, None), number(counted.sum));
         let _ = writeln!(family, "{name}_sum{labels} {sum}\n{name}_count{labels} {total}");
     }
 
@@ -152,15 +150,25 @@ impl Render for Outcomes {
     }
 }
 
-fn format_labels(labels: &[(&str, &str)], bound: Option<&str>) -> String {
-    let mut parts: Vec<_> =
-        labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escape(value))).collect();
-    parts.extend(bound.map(|bound| format!("le=\"{bound}\"")));
-    if parts.is_empty() { String::new() } else { format!("{{{}}}", parts.join(",")) }
+/// The labels of a series, and the bound of a histogram's bucket.
+struct Labels<'a>(&'a [(&'a str, &'a str)], Option<f64>);
+
+impl fmt::Display for Labels<'_> {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (bound, mut before) = (self.1.map(number), "{");
+        for (name, value) in self.0.iter().copied().chain(bound.as_deref().map(|it| ("le", it))) {
+            [before, name, "=\"", &escape(value)].iter().try_for_each(|it| to.write_str(it))?;
+            before = "\",";
+        }
+        to.write_str(if before == "{" { "" } else { "\"}" })
+    }
 }
 
-fn escape(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+fn escape(text: &str) -> Cow<'_, str> {
+    if !text.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
+        return text.into();
+    }
+    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").into()
 }
 
 #[cfg(test)]
