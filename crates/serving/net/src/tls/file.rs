@@ -51,7 +51,8 @@ pub(super) struct Reloaded<T> {
 
 struct Last<T> {
     versions: Vec<FileVersion>,
-    may_change_unseen: bool,
+    /// The contents, while they may change without their versions.
+    recent: Option<Vec<Vec<u8>>>,
     value: Result<Arc<T>, TlsError>,
 }
 
@@ -77,16 +78,19 @@ impl<T> Reloaded<T> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let versions = self.paths.iter().map(|path| version(path)).collect::<Result<Vec<_>, _>>();
         let versions = versions.unwrap_or_default();
-        if let Some(last) = last.as_ref()
-            && !last.may_change_unseen
+        let now = SystemTime::now();
+        let is_recent = versions.iter().any(|version| version.is_recent(now));
+        let read = || self.paths.iter().map(|path| contents(path)).collect::<Result<Vec<_>, _>>();
+        if let Some(last) = last.as_mut()
             && !versions.is_empty()
             && last.versions == versions
+            && last.recent.as_ref().is_none_or(|before| read().is_ok_and(|it| it == *before))
         {
+            last.recent.take_if(|_| !is_recent);
             return Read { value: last.value.clone(), has_changed: false, warnings: Vec::new() };
         }
-        let now = SystemTime::now();
-        let may_change_unseen = versions.iter().any(|version| version.is_recent(now));
-        let contents = self.paths.iter().map(|path| contents(path)).collect::<Result<Vec<_>, _>>();
+        let contents = read();
+        let recent = is_recent.then(|| contents.clone().unwrap_or_default());
         let mut warnings = Vec::new();
         let value = contents.and_then(|it| (self.parse)(&it, &mut warnings)).map(Arc::new);
         let has_changed = match (last.as_ref(), &value) {
@@ -94,7 +98,7 @@ impl<T> Reloaded<T> {
             (Some(last), Ok(_)) => last.value.is_err() || last.versions != versions,
             _ => true,
         };
-        *last = Some(Last { versions, may_change_unseen, value: value.clone() });
+        *last = Some(Last { versions, recent, value: value.clone() });
         warnings.retain(|_| has_changed && value.is_ok());
         Read { value, has_changed, warnings }
     }
