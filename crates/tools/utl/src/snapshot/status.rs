@@ -7,6 +7,7 @@
 
 use std::collections::HashSet;
 use std::fs::File;
+use std::hash::{Hash, Hasher};
 use std::io::{self, Read as _, Write};
 use std::path::Path;
 
@@ -106,11 +107,21 @@ pub(crate) struct Status {
     version: String,
 }
 
+/// A key with its checksum, so that a set can grow without reading its keys again.
+#[derive(PartialEq, Eq)]
+struct Key(u32, Box<[u8]>);
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
+    }
+}
+
 /// Reads and validates every row of a database. `file` is the path that errors name.
 pub(crate) fn status(view: &View, file: &Path) -> Outcome<Status> {
     let version = storage_version(view, file)?;
     let mut status = Status { bytes: view.size_bytes(), version, ..Status::default() };
-    let mut keys: HashSet<Vec<u8>> = HashSet::new();
+    let mut keys = HashSet::new();
     let progress = Bar::delayed("Checking the rows", 0, Unit::Pieces);
     for bucket in view.buckets().map_err(damage)? {
         status.hash = crc32c::crc32c_append(status.hash, &bucket);
@@ -139,10 +150,11 @@ pub(crate) fn status(view: &View, file: &Path) -> Outcome<Status> {
                     RevKey::decode(name).ok_or_else(|| wrong("not a revision"))?;
                 let parts = Parts::read(row).ok_or_else(|| wrong("not a key-value message"))?;
                 status.revision = at.main.0;
+                let key = Key(crc32c::crc32c(parts.key), parts.key.into());
                 if tombstone {
-                    keys.remove(parts.key);
-                } else if !keys.contains(parts.key) {
-                    keys.insert(parts.key.to_vec());
+                    keys.remove(&key);
+                } else {
+                    keys.insert(key);
                 }
             }
         }
