@@ -12,6 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"quorate/compat/harness"
 	"quorate/compat/internal/measure"
 )
 
@@ -38,15 +39,16 @@ func largePuts(t *testing.T, s server) []figure {
 
 // mixedLoad sends two transactions that read 1,000 keys for each transaction that writes one key.
 type mixedLoad struct {
-	// rate is offered to all servers. It is half of what the first server, which is etcd, serves to 128 clients.
+	// rate is offered to all servers. It is half of what etcd serves to 128 clients.
 	rate float64
 }
 
-func (l *mixedLoad) run(t *testing.T, s server) []figure {
-	const keys, seconds, calibration = 1000, 6, 900
+// startMixed starts a member with the keys, and returns the function that sends one transaction.
+func startMixed(t *testing.T, s server) func(int) error {
+	const keys = 1000
 	c, value := launch(t, s, 1, 16, false), randomValue(256)
 	putKeys(c, keys, value)
-	send := func(i int) error {
+	return func(i int) error {
 		op := clientv3.OpGet("", clientv3.WithFromKey(), clientv3.WithLimit(keys))
 		if i%3 == 0 {
 			op = clientv3.OpPut(fmt.Sprintf("%08d", 1+i%keys), value)
@@ -54,9 +56,18 @@ func (l *mixedLoad) run(t *testing.T, s server) []figure {
 		_, err := c.client(i).Txn(c.ctx).Then(op).Commit()
 		return err
 	}
-	if l.rate == 0 {
+}
+
+func (l *mixedLoad) run(t *testing.T, s server) []figure {
+	const seconds, calibration = 6, 900
+	calibrate := func(t *testing.T) {
+		send := startMixed(t, server{kind: harness.Real})
 		l.rate = calibration / measure.Concurrently(t, 128, calibration, send).Seconds() / 2
 	}
+	if l.rate == 0 && !t.Run("rate", calibrate) {
+		t.FailNow()
+	}
+	send := startMixed(t, s)
 
 	// Every server gets the same Poisson arrivals, and no request waits for an earlier response.
 	writes := make([]time.Duration, 1+int(l.rate*seconds/3))
