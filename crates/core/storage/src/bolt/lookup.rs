@@ -323,8 +323,9 @@ mod tests {
 
     #[test]
     fn evenly_spread_keys_are_guessed_and_others_are_not() {
-        let key = |head: u64, rest: u8| [&head.to_be_bytes()[..], &[rest]].concat();
-        let separators = [b"\0".to_vec(), key(100, 0), key(200, 0), key(200, 9), key(u64::MAX, 0)];
+        let key =
+            |head: u64, sub: u64| [&head.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat();
+        let separators = [b"\0".to_vec(), key(100, 0), key(200, 3), key(200, 13), key(u64::MAX, 0)];
         let mut builder = Builder::new(PageId(2), Kind::Branch, separators.len(), 1, 4096);
         separators.iter().for_each(|separator| builder.child(separator, PageId(3)));
         let branch = builder.finish();
@@ -333,7 +334,8 @@ mod tests {
         assert_eq!(even, [0, 0, 1, 9].map(Some));
         assert_eq!(guessed(0, &key(5, 0)), None, "a short separator");
         assert_eq!(guessed(1, &key(99, 0)), None, "below the element");
-        assert_eq!(guessed(2, &key(200, 5)), None, "rows of one transaction");
+        assert_eq!(guessed(2, &key(200, 5)), Some(2), "rows of one transaction");
+        assert_eq!(guessed(1, &key(200, 1)), Some(8), "a transaction that continues behind");
         assert_eq!(guessed(3, &key(u64::MAX - 1, 0)), None, "too far apart");
         assert_eq!(guessed(4, &key(u64::MAX, 1)), None, "the last element");
     }
