@@ -19,9 +19,11 @@ var (
 	stepRule = &measure.Rule{Margin: 1.33, Floor: 20} // milliseconds
 	// growthRule compares a step with the same step at a tenth of the size.
 	growthRule = measure.Rule{Margin: 15, Floor: 10} // milliseconds
+	// grantsRule is for the steps that fill a role. In etcd's format, each grant rewrites the entire role.
+	grantsRule = measure.Rule{Margin: 45, Floor: growthRule.Floor}
 )
 
-// subjects are the loads of TestMeasureBreadth. The work of a step is at most proportional to the size.
+// subjects are the loads of TestMeasureBreadth.
 var subjects = []struct {
 	name  string
 	usual int // the small size of a full run, on average
@@ -87,7 +89,11 @@ func ruleOfStep(step string) *measure.Rule {
 func growsWithItsSize(f figure, all samples) string {
 	step, isLarge := strings.CutSuffix(f.row, largeRow)
 	large, small := all.of(f.row, "quorate"), all.of(step+smallRow, "quorate")
-	if !isLarge || len(small) == 0 || !growthRule.ClearlyWorse(large, small) {
+	rule := growthRule
+	if step == "roles: grant" || step == "roles: ctl auth apply" {
+		rule = grantsRule
+	}
+	if !isLarge || len(small) == 0 || !rule.ClearlyWorse(large, small) {
 		return ""
 	}
 	return fmt.Sprintf("%s: grows from %.1f ms to %.1f ms at ten times the size", step, small, large)
