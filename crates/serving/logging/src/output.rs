@@ -18,7 +18,7 @@ use platform::text::for_terminal;
 use tokio::sync::oneshot;
 
 use super::line::{self, Line};
-use super::sink::{self, Sink};
+use super::sink::{self, Sink, leading};
 use super::{Format, Level};
 
 /// The pause between write attempts on an output that must not lose lines.
@@ -40,6 +40,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long lines gather after a write, unless a caller waits for one. Waking the writer for each
 /// line would cost more than the request that it describes.
 const GATHER_TIME: Duration = Duration::from_millis(2);
+
+/// Lines of this size together are written at once, and end a write.
+const BATCH_BYTES: usize = 64 << 10;
 
 /// The log message that reports dropped lines.
 const LOST: &str = "log lines were dropped";
@@ -84,6 +87,11 @@ impl State {
     fn is_full(&self, more: usize) -> bool {
         // Count a line as at most half the queue, so that an oversized line can still be queued.
         self.entries.len() >= LINES_MAX || self.bytes + more.min(BYTES_MAX / 2) > BYTES_MAX
+    }
+
+    /// Whether the queued lines must not gather any longer.
+    fn is_urgent(&self) -> bool {
+        !self.receipts.is_empty() || self.bytes >= BATCH_BYTES
     }
 
     fn is_stalled(&self, now: Instant) -> bool {
@@ -242,7 +250,7 @@ impl Output {
         state.bytes += entry.bytes.len();
         state.entries.push(entry);
         state.receipts.extend(receipt);
-        if take(&mut state.is_asleep) || !state.receipts.is_empty() {
+        if take(&mut state.is_asleep) || state.is_urgent() {
             self.arrived.notify_one();
         }
     }
@@ -270,7 +278,8 @@ impl Output {
         while let Some((entries, mut receipts)) = self.next() {
             let mut rest = &entries[..];
             while !rest.is_empty() {
-                let written = self.retry(&mut receipts, || sink.write_some(rest));
+                let batch = leading(rest, BATCH_BYTES as u64);
+                let written = self.retry(&mut receipts, || sink.write_some(batch));
                 let done = rest.split_off(..written.unwrap_or(1)).unwrap_or_default();
                 let mut state = self.state.lock();
                 state.bytes -= done.iter().map(|entry| entry.bytes.len()).sum::<usize>();
@@ -326,7 +335,7 @@ impl Output {
     /// `None` when the output is closed and empty.
     fn next(&self) -> Option<(Vec<Entry>, Vec<Receipt>)> {
         let mut state = self.state.lock();
-        if state.receipts.is_empty() {
+        if !state.is_urgent() {
             self.arrived.wait_for(&mut state, GATHER_TIME);
         }
         while state.entries.is_empty() {

@@ -31,7 +31,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::output::Entry;
-use super::sink::{CHECK_INTERVAL, Lines, Sink, is_moved};
+use super::sink::{CHECK_INTERVAL, Lines, Sink, is_moved, leading};
 use super::zone;
 
 const MEGABYTE: u64 = 1 << 20;
@@ -238,9 +238,8 @@ impl Sink for RotatedFile {
         let bytes_max = self.bytes_max;
         let open = self.ready(size(&entries[0]))?;
         // Only single lines reach a pipe in one piece, beside those of other writers.
-        let mut room = if open.is_file { bytes_max.saturating_sub(open.bytes) } else { 0 };
-        let fitting = entries.iter().map_while(|it| room.checked_sub(size(it)).map(|it| room = it));
-        let entries = &entries[..fitting.count().max(1)];
+        let room = if open.is_file { bytes_max.saturating_sub(open.bytes) } else { 0 };
+        let entries = leading(entries, room);
         let written = open.lines.write_some(entries);
         // A failed write may have written part of a line, so read the size from the file.
         open.bytes = match written {

@@ -6,7 +6,7 @@
 //!    external log rotation needs no signal.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, IsTerminal as _, Write};
+use std::io::{self, ErrorKind, IoSlice, IsTerminal as _, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -35,6 +35,12 @@ pub trait Sink: Send {
     fn sync(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// The first lines that fit into `bytes`, but at least one.
+pub(super) fn leading(entries: &[Entry], mut bytes: u64) -> &[Entry] {
+    let fit = |entry: &Entry| bytes.checked_sub(entry.bytes.len() as u64).map(|left| bytes = left);
+    &entries[..entries.iter().map_while(fit).count().max(1)]
 }
 
 /// A writer that starts each line on a new line, even after a partial write.
@@ -66,9 +72,9 @@ impl<W: Write> Lines<W> {
         if self.is_torn {
             self.write_all(b"\n")?;
         }
-        let joined = Vec::from_iter(entries.iter().map(|entry| &entry.bytes[..])).concat();
+        let lines = Vec::from_iter(entries.iter().map(|entry| IoSlice::new(&entry.bytes)));
         // An error shows again below.
-        let mut bytes = self.to.write(&joined).unwrap_or(0);
+        let mut bytes = self.to.write_vectored(&lines).unwrap_or(0);
         for (whole, entry) in entries.iter().enumerate() {
             if bytes < entry.bytes.len() {
                 self.is_torn = bytes > 0;

@@ -218,6 +218,10 @@ impl io::Write for FullDisk<'_> {
         if count == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(count) }
     }
 
+    fn write_vectored(&mut self, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        self.write(&Vec::from_iter(slices.iter().flat_map(|slice| slice.iter().copied())))
+    }
+
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
