@@ -88,9 +88,9 @@ impl Stored {
             let space = || space(&written, Some(&core.store.view()));
             let is_lock = request.rate_class(&core.store) == RateClass::Lock;
             let claim = Claim { space: &space, members: core.store.member_count(), is_lock };
-            // Where even new keys would fit, the present rows need not be read.
+            // Far from the limit, the present rows need not be read.
             let most = self::space(&written, None);
-            if usage.reserve_at_once(most, &claim) {
+            if usage.reserve_if_ample(most, &claim) {
                 reservation.0.push((usage, most));
                 continue;
             }

@@ -21,6 +21,9 @@ use super::rules::Amount;
 /// All members together reserve at most the free space divided by this number.
 const SHARE_DIVISOR: i64 = 10;
 
+/// Reservations that may be too large take at most a member's share divided by this number.
+const AMPLE_DIVISOR: i64 = 16;
+
 /// The extra space that locks and elections may use in a full prefix, so that its users can still
 /// coordinate.
 const LOCK_HEADROOM: Amount = Amount { keys: 100, bytes: 64 << 10 };
@@ -76,6 +79,13 @@ pub(super) struct Claim<'a> {
     pub(super) is_lock: bool,
 }
 
+impl Claim<'_> {
+    /// This member's share is the free space divided by this number.
+    fn parts(&self) -> i64 {
+        if self.members > 1 { SHARE_DIVISOR * self.members as i64 } else { 1 }
+    }
+}
+
 #[derive(Debug, Default)]
 struct State {
     limit: Amount,
@@ -122,17 +132,28 @@ impl Usage {
         self.state.lock().stored.unwrap_or_default()
     }
 
-    /// Reserves `space` if that needs no wait.
-    pub(super) fn reserve_at_once(&self, space: Space, claim: &Claim<'_>) -> bool {
-        // Do not overtake a waiting write, or a large write could starve.
-        self.turn.try_lock().is_ok() && self.try_reserve(space, claim) == Ok(true)
+    /// Reserves `space`, which may be more than the write needs, if no other write will miss it.
+    pub(super) fn reserve_if_ample(&self, space: Space, claim: &Claim<'_>) -> bool {
+        let (is_first, mut state) = (self.turn.try_lock().is_ok(), self.state.lock());
+        let reserved = state.reserved.combine(space, Amount::add);
+        let (taken, parts) = (reserved.growth + reserved.replaced, AMPLE_DIVISOR * claim.parts());
+        let free = state.stored.map(|stored| state.limit - stored);
+        let fits =
+            |free: Amount| taken.keys <= free.keys / parts && taken.bytes <= free.bytes / parts;
+        let is_ample = is_first && free.is_some_and(fits);
+        if is_ample {
+            state.reserved = reserved;
+        }
+        is_ample
     }
 
     /// Reserves and returns the space for a write. Waits while the decision depends on writes in
     /// progress.
     pub(super) async fn reserve(&self, claim: Claim<'_>) -> Result<Space, Refusal> {
         let space = (claim.space)();
-        if self.reserve_at_once(space, &claim) {
+        // Do not overtake a waiting write, or a large write could starve.
+        let is_first = self.turn.try_lock().is_ok();
+        if is_first && self.try_reserve(space, &claim) == Ok(true) {
             return Ok(space);
         }
         let mut updated = self.updated.subscribe();
@@ -162,14 +183,13 @@ impl Usage {
         }
         let limit = if claim.is_lock { state.limit + LOCK_HEADROOM } else { state.limit };
         let free = limit - state.stored.unwrap_or_default();
-        let parts = if claim.members > 1 { SHARE_DIVISOR * claim.members as i64 } else { 1 };
         let keys: fn(Amount) -> i64 = |amount| amount.keys;
         for (of, unit) in [(keys, "keys"), (|amount| amount.bytes, "bytes")] {
             let (growth, reserved, free) = (of(space.growth), of(state.reserved.growth), of(free));
             if growth == 0 {
                 continue;
             }
-            if reserved > 0 && reserved + growth > free / parts {
+            if reserved > 0 && reserved + growth > free / claim.parts() {
                 return Ok(false);
             }
             if growth > free {
@@ -235,6 +255,19 @@ mod tests {
             let usage = counted(1_000, 1_000 - free);
             let reserved = (0..).take_while(|_| try_key(&usage, members, false) == Ok(true));
             assert_eq!(reserved.count(), expected);
+        }
+    }
+
+    #[test]
+    fn estimates_leave_most_of_the_share_to_other_writes() {
+        for (free, estimates, others) in [(40, 0, 1), (4_800, 10, 150)] {
+            let usage = counted(5_000, 5_000 - free);
+            let claim = Claim { space: &|| NEW_KEY, members: 3, is_lock: false };
+            assert_eq!(
+                (0..).take_while(|_| usage.reserve_if_ample(NEW_KEY, &claim)).count(),
+                estimates
+            );
+            assert_eq!((0..).take_while(|_| try_key(&usage, 3, false) == Ok(true)).count(), others);
         }
     }
 
