@@ -75,12 +75,12 @@ impl<W: Write> Lines<W> {
         let lines = Vec::from_iter(entries.iter().map(|entry| IoSlice::new(&entry.bytes)));
         // An error shows again below.
         let mut bytes = self.to.write_vectored(&lines).unwrap_or(0);
-        for (whole, entry) in entries.iter().enumerate() {
+        for (complete, entry) in entries.iter().enumerate() {
             if bytes < entry.bytes.len() {
                 self.is_torn = bytes > 0;
                 return match self.write_all(&entry.bytes[bytes..]) {
-                    Err(_) if whole > 0 => Ok(whole),
-                    ended => ended.map(|()| whole + 1),
+                    Err(_) if complete > 0 => Ok(complete),
+                    ended => ended.map(|()| complete + 1),
                 };
             }
             bytes -= entry.bytes.len();

@@ -237,10 +237,11 @@ fn each_line_of_a_batch_is_written_once_wherever_the_disk_fills() {
         let count = lines.write_some(&entries).unwrap_or(0);
         room.set(usize::MAX);
         assert_eq!(lines.write_some(&entries[count..]).unwrap(), entries.len() - count);
-        let (whole, text) = (texts[..count].concat().len(), texts.concat());
-        let torn = if bytes > whole { format!("{}\n", &text[whole..bytes]) } else { String::new() };
-        assert!(count == texts.len() || bytes < whole + texts[count].len());
-        assert_eq!(written, [&text[..whole], &torn, &text[whole..]].concat().as_bytes());
+        let (complete, text) = (texts[..count].concat().len(), texts.concat());
+        let torn =
+            if bytes > complete { format!("{}\n", &text[complete..bytes]) } else { String::new() };
+        assert!(count == texts.len() || bytes < complete + texts[count].len());
+        assert_eq!(written, [&text[..complete], &torn, &text[complete..]].concat().as_bytes());
     }
 }
 
