@@ -37,10 +37,6 @@ pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// The minimum interval between reports of dropped lines while the queue is still backed up.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long lines gather after a write, unless a caller waits for one. Waking the writer for each
-/// line would cost more than the request that it describes.
-const GATHER_TIME: Duration = Duration::from_millis(2);
-
 /// Lines of this size together are written at once, and end a write.
 const BATCH_BYTES: usize = 64 << 10;
 
@@ -275,7 +271,7 @@ impl Output {
 
     fn run(&self, mut sink: Box<dyn Sink>) {
         let mut reported: Option<Instant> = None;
-        while let Some((entries, mut receipts)) = self.next() {
+        while let Some((entries, mut receipts)) = self.next(sink.gather_time()) {
             let mut rest = &entries[..];
             while !rest.is_empty() {
                 let batch = leading(rest, BATCH_BYTES as u64);
@@ -333,10 +329,10 @@ impl Output {
 
     /// Blocks until lines are queued, and takes them all, so that they share one sync. Returns
     /// `None` when the output is closed and empty.
-    fn next(&self) -> Option<(Vec<Entry>, Vec<Receipt>)> {
+    fn next(&self, gather_time: Duration) -> Option<(Vec<Entry>, Vec<Receipt>)> {
         let mut state = self.state.lock();
         if !state.is_urgent() {
-            self.arrived.wait_for(&mut state, GATHER_TIME);
+            self.arrived.wait_for(&mut state, gather_time);
         }
         while state.entries.is_empty() {
             if state.is_closed {

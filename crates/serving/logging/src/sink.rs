@@ -31,6 +31,11 @@ pub trait Sink: Send {
         self.write(&entries[0]).map(|()| 1)
     }
 
+    /// How long lines gather after a write, unless they are large or a caller waits for one.
+    fn gather_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Makes the written lines durable. Does nothing unless the destination is a regular file.
     fn sync(&mut self) -> io::Result<()> {
         Ok(())

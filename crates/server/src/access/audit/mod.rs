@@ -176,6 +176,11 @@ impl Sink for ReportingSink {
         self.sink.write_some(entries).inspect_err(|error| self.report(error))
     }
 
+    /// Waking the writer for each line would cost more than the request that it describes.
+    fn gather_time(&self) -> Duration {
+        Duration::from_millis(2)
+    }
+
     fn sync(&mut self) -> io::Result<()> {
         self.sink.sync().inspect_err(|error| self.report(error))
     }
