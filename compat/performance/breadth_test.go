@@ -19,8 +19,6 @@ var (
 	stepRule = &measure.Rule{Margin: 1.33, Floor: 20} // milliseconds
 	// growthRule compares a step with the same step at a tenth of the size.
 	growthRule = measure.Rule{Margin: 15, Floor: 10} // milliseconds
-	// grantsRule is for the steps that fill a role. In etcd's format, each grant rewrites the entire role.
-	grantsRule = measure.Rule{Margin: 45, Floor: growthRule.Floor}
 )
 
 // subjects are the loads of TestMeasureBreadth.
@@ -63,7 +61,7 @@ func TestMeasureBreadth(t *testing.T) {
 				return t.Run(fmt.Sprint(size), func(t *testing.T) {
 					subject.steps(&trial{cluster: &cluster{t: t}, server: s, size: size, dir: t.TempDir(),
 						record: func(step string, millis float64) {
-							figures = append(figures, figure{subject.name + ": " + step + suffix, millis, ruleOfStep(step)})
+							figures = append(figures, figure{subject.name + ": " + step + suffix, millis, stepRule})
 						}})
 				})
 			}
@@ -76,24 +74,11 @@ func TestMeasureBreadth(t *testing.T) {
 	compareRounds(t, harness.Scaled(t, "rounds", 1, 3), loads, againstLastRelease(t), growsWithItsSize)
 }
 
-// ruleOfStep allows for the one intended rise since 1.3: `ctl lock` starts a second process, which stops the program
-// if ctl is killed. The allowance ends when the next release becomes the baseline.
-func ruleOfStep(step string) *measure.Rule {
-	if step == "ctl lock" && harness.ReleasedCommit == "3a0c3170" {
-		return &measure.Rule{Margin: 2 * stepRule.Margin, Floor: stepRule.Floor}
-	}
-	return stepRule
-}
-
 // growsWithItsSize is the check that a step does not grow much faster than its size.
 func growsWithItsSize(f figure, all samples) string {
 	step, isLarge := strings.CutSuffix(f.row, largeRow)
 	large, small := all.of(f.row, "quorate"), all.of(step+smallRow, "quorate")
-	rule := growthRule
-	if step == "roles: grant" || step == "roles: ctl auth apply" {
-		rule = grantsRule
-	}
-	if !isLarge || len(small) == 0 || !rule.ClearlyWorse(large, small) {
+	if !isLarge || len(small) == 0 || !growthRule.ClearlyWorse(large, small) {
 		return ""
 	}
 	return fmt.Sprintf("%s: grows from %.1f ms to %.1f ms at ten times the size", step, small, large)

@@ -331,7 +331,7 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "Measures the CPU time of the features beside put, get and list, through gRPC, \
                 HTTP, the proxies and the tools, beside etcd and at two sizes that are drawn from \
                 the seed. No step is clearly worse than in the last release, or takes more than 15 \
-                times the CPU at ten times the size. Filling a role may take 45 times as much.",
+                times the CPU at ten times the size.",
         commands: &[
             DIST,
             long!("^TestMeasureBreadth$", &[DIST_BINARY, SCALE, ("COMPAT_SEED", "SEED")])
