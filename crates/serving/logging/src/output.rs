@@ -37,7 +37,7 @@ pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// The minimum interval between reports of dropped lines while the queue is still backed up.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Lines of this size together are written at once, and end a write.
+/// The most bytes in one write of several lines. Once this many are queued, they stop gathering.
 const BATCH_BYTES: usize = 64 << 10;
 
 /// The log message that reports dropped lines.

@@ -108,7 +108,7 @@ fn guess(branch: Elements<'_>, at: usize, count: usize, key: &[u8]) -> Option<us
         return None;
     }
     let (low, high) = (head(branch.key(at))?, head(branch.key(at + 1))?);
-    // The rows of one transaction differ only in a number that counts them.
+    // The rows of one transaction share those bytes. Their sub revisions, from byte 9 on, count up.
     let count_of = |key: &[u8]| head(key.get(9..)?).map(|number| number as usize);
     if head(key)? == low {
         return count_of(key)?.checked_sub(count_of(branch.key(at))?);

@@ -132,7 +132,7 @@ impl Usage {
         self.state.lock().stored.unwrap_or_default()
     }
 
-    /// Reserves `space`, which may be more than the write needs, if no other write will miss it.
+    /// Reserves `space`, which may be more than the write needs, but only far from the limit.
     pub(super) fn reserve_if_ample(&self, space: Space, claim: &Claim<'_>) -> bool {
         let (is_first, mut state) = (self.turn.try_lock().is_ok(), self.state.lock());
         let reserved = state.reserved.combine(space, Amount::add);

@@ -138,8 +138,8 @@ impl Watch<'_> {
         self.requests.failure.take().map_or(Ok(()), Err)
     }
 
-    /// Handles the postponed request and those that have arrived behind it, as long as the events
-    /// up to `published` are all that must precede their responses.
+    /// Handles the postponed request, and then the requests that have already arrived. Stops at one
+    /// that must wait for events after `published`.
     async fn handle_requests(&mut self, published: Revision) -> Result<(), Status> {
         for _ in 0..REQUESTS_PER_TURN_MAX {
             let Self { stream, requests, session, .. } = self;

@@ -13,7 +13,7 @@ use crate::Body;
 /// The value of `Content-Encoding`.
 pub const ENCODING: HeaderValue = HeaderValue::from_static("gzip");
 
-/// Higher levels take several times as long, and save only a few percent of a page of metrics.
+/// The default level takes longer, and makes a page of metrics less than a tenth smaller.
 const LEVEL: u32 = 2;
 
 /// Whether a request with these headers accepts gzip.

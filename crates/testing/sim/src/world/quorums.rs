@@ -72,8 +72,9 @@ impl World {
         })
     }
 
-    /// Waits while so many voters repair their databases that the others are no quorum, as all
-    /// guarantees assume. A repair without a source ends the process, and with it the corruption.
+    /// Waits until the voters with sound databases are a quorum. `docs/guarantees.md` assumes that
+    /// "the disks of a quorum of voters survive". A repair that finds no copy ends the process,
+    /// which undoes the simulated corruption.
     pub(super) fn await_quorum_of_databases(&mut self) -> Result<(), Failure> {
         let until = self.now() + REPAIR_TIME_MAX;
         let is_sound = |world: &Self, id: &MemberId| {
